@@ -58,7 +58,9 @@ record PairCommands(Supplier<Side> side) {
             @Argument(value = "Overwrite a secondary that was promoted or has newer data.", otherwise = "false")
             boolean force) {}
 
-    private record ResyncRate(@Argument("The limit in bytes per second; 0 for none.") long rate) {}
+    private record ResyncRate(
+            @Argument("The limit in bytes per second; 0 for none.")
+            long rate) {}
 
     private record Verify(
             @Argument("Where to start, in bytes: 0, or `endBytes` of the previous call.")

@@ -1,8 +1,8 @@
 package dev.lockstep.cli.colo;
 
-import dev.lockstep.cli.common.Converters.Bytes;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.machine.State;
@@ -122,7 +122,9 @@ final class ResyncCommand implements Callable<Integer> {
                 bytesPerSecond == 0
                         ? "the resync rate is not limited"
                         : "the resync rate is limited to %d bytes per second".formatted(bytesPerSecond));
-        return client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT).path("state").asText();
+        return client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT)
+                .path("state")
+                .asText();
     }
 
     /// Waits until the copy has begun or, with `--wait`, is complete.

@@ -1,14 +1,12 @@
 package dev.lockstep.colo.node;
 
-import java.util.function.LongSupplier;
-import dev.lockstep.colo.secondary.CheckpointBuffers;
-import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Action;
@@ -18,8 +16,10 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.OutOfSyncTracker;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.primary.RequestSplitter;
+import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import java.io.IOException;
+import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -51,7 +51,8 @@ final class DataPath implements AutoCloseable {
     private volatile long droppedBytes;
 
     /// Opens the write-intent bitmap and the buffers.
-    DataPath(NodeOptions options, SecondaryExecutor.Host host, WatchedDisk watch, LongSupplier resyncRate) throws IOException {
+    DataPath(NodeOptions options, SecondaryExecutor.Host host, WatchedDisk watch, LongSupplier resyncRate)
+            throws IOException {
         this.resyncRate = resyncRate;
         this.options = options;
         this.nodes = host.nodes();
@@ -76,7 +77,10 @@ final class DataPath implements AutoCloseable {
         if (node.role() == Role.SECONDARY || node.state() == State.FAILING_OVER) {
             secondary.restore(node);
         }
-        Gate served = nodes.serve(new RequestSplitter(guest.gate()), secondary.buffers().map(CheckpointBuffers::hiddenView).orElse(null), options.buffers.place());
+        Gate served = nodes.serve(
+                new RequestSplitter(guest.gate()),
+                secondary.buffers().map(CheckpointBuffers::hiddenView).orElse(null),
+                options.buffers.place());
         edge = served;
         return served;
     }
@@ -133,7 +137,9 @@ final class DataPath implements AutoCloseable {
             case Action.Commit(long ticket) -> commit(ticket, actor, peer);
             case Action.DropBuffers _ -> {
                 promote(actor, peer);
-                secondary.buffers().ifPresent(it -> Thread.ofVirtual().name("colo-settle").start(it::settle));
+                secondary
+                        .buffers()
+                        .ifPresent(it -> Thread.ofVirtual().name("colo-settle").start(it::settle));
             }
             case Action.TestDisk(long ticket) -> actor.begin(ticket, () -> testDisk(current == null));
             default -> {

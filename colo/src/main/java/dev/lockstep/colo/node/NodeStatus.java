@@ -1,6 +1,5 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.Status;
@@ -10,6 +9,7 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.volume.Volume;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;

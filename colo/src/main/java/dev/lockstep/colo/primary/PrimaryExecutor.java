@@ -1,18 +1,17 @@
 package dev.lockstep.colo.primary;
 
-import java.util.function.LongSupplier;
-import dev.lockstep.colo.machine.DiskState;
-import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent;
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Mode;
@@ -27,6 +26,7 @@ import java.util.Optional;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -47,8 +47,8 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     /// The settings of a primary's data path.
     ///
     /// @param ioTimeout how long a request may stay unanswered before the peer counts as lost
-    /// @param clearInterval a region of the write-intent bitmap is cleared after one to two such intervals without a
-    ///     write. The next write to it then costs a sync
+    /// @param clearInterval a region of the write-intent bitmap is cleared after one to two such intervals without
+    ///     a write. The next write to it then costs a sync
     /// @param resyncRate supplies the limit of a resync in bytes per second; 0 for none
     public record Settings(Duration ioTimeout, Duration clearInterval, LongSupplier resyncRate) {}
 
@@ -289,7 +289,8 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
 
     private void attach(long ticket, Nonce session) {
         try {
-            RemoteOptions options = peer.get().options(session.toString()).withDeadlines(CONNECT_TIMEOUT, settings.ioTimeout());
+            RemoteOptions options =
+                    peer.get().options(session.toString()).withDeadlines(CONNECT_TIMEOUT, settings.ioTimeout());
             attach(session, RemoteDevice.open(options, cause -> connectionLost(session, cause)));
             endFlush(ticket, pair.flushNow());
         } catch (BlockException e) {

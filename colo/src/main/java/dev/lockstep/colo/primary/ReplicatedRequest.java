@@ -76,7 +76,9 @@ final class ReplicatedRequest {
     }
 
     private static @Nullable Pending unlessDone(@Nullable Pending request, long deadline) {
-        boolean done = request == null || request.equals(Pending.DONE) || request.succeedsWithin(Math.max(0, deadline - System.nanoTime()));
+        boolean done = request == null
+                || request.equals(Pending.DONE)
+                || request.succeedsWithin(Math.max(0, deadline - System.nanoTime()));
         return done ? null : request;
     }
 

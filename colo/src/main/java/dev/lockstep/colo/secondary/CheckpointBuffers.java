@@ -2,19 +2,16 @@ package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import java.util.Objects;
-import java.util.Optional;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -70,7 +67,8 @@ public final class CheckpointBuffers {
     private record Commit(CommitDevice device, Gate edge) {}
 
     /// @param limitBytes the limit for both buffers together; requests that exceed it fail
-    CheckpointBuffers(Gate disk, GuestGate guest, BufferSource source, long limitBytes, SecondaryStack.Listener listener) {
+    CheckpointBuffers(
+            Gate disk, GuestGate guest, BufferSource source, long limitBytes, SecondaryStack.Listener listener) {
         this.disk = disk;
         this.guest = guest;
         this.source = source;
@@ -90,7 +88,8 @@ public final class CheckpointBuffers {
 
     /// Returns the device that saves before-images in the current buffers and then writes to the disk.
     BlockDevice target() {
-        return Objects.requireNonNull(layers, "there are no buffers for before-images").target(deferred);
+        return Objects.requireNonNull(layers, "there are no buffers for before-images")
+                .target(deferred);
     }
 
     /// Creates the buffers for the next swap, and names them after a checkpoint.

@@ -1,11 +1,11 @@
 package dev.lockstep.colo.secondary;
 
-import dev.lockstep.colo.GuestGate;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.machine.Action;
@@ -95,7 +95,8 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         if (expected && !found) {
             LOG.warn("the buffers of checkpoint {} are missing", stored.epoch());
         }
-        return stored.found(found, buffers().filter(CheckpointBuffers::areDurable).isPresent());
+        return stored.found(
+                found, buffers().filter(CheckpointBuffers::areDurable).isPresent());
     }
 
     /// Shows the checkpoint that a state has, from durable buffers or from the disk itself.

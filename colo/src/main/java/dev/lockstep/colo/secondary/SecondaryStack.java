@@ -4,20 +4,12 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.colo.GuestGate;
-import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.Executors;
-import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// A secondary's replication target: its disk behind one gate for each session, and its buffers if it has any.
 ///
@@ -119,7 +111,8 @@ final class SecondaryStack implements AutoCloseable {
     /// Fails the session's gate, so that it admits no further request.
     ///
     /// @return the gate to pass to [#fence]; null if there was no session
-    @Nullable Gate closeTarget(String reason) {
+    @Nullable
+    Gate closeTarget(String reason) {
         lock.lock();
         try {
             Gate session = target;

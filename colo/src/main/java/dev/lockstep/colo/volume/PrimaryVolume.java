@@ -278,7 +278,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         public boolean readNow(long offset, ByteBuffer target) {
             int position = target.position();
             try {
- return child.readNow(offset, target);
+                return child.readNow(offset, target);
             } catch (BlockException _) {
                 target.position(position);
                 return false;
@@ -295,7 +295,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         public boolean writeNow(long offset, ByteBuffer source) {
             int position = source.position();
             try {
- return child.writeNow(offset, source);
+                return child.writeNow(offset, source);
             } catch (BlockException _) {
                 source.position(position);
                 return false;

@@ -73,7 +73,8 @@ class ResyncTest {
     void the_resync_of_a_replaced_disk_resumes_after_a_crash_of_either_node() throws Exception {
         setRate("a", STEPWISE);
         crash("b");
-        Files.move(Files.write(directory.resolve("new"), new byte[SIZE]), disk("b"), StandardCopyOption.REPLACE_EXISTING);
+        Files.move(
+                Files.write(directory.resolve("new"), new byte[SIZE]), disk("b"), StandardCopyOption.REPLACE_EXISTING);
         start("b", 0);
         assertEquals(SIZE, awaitResync());
         assertThrows(QmpException.class, () -> setRate("b", 0));
@@ -90,7 +91,12 @@ class ResyncTest {
         left = copyPast(markedRegions().get(1) + 1);
         crash("a");
         start("a", STEPWISE);
-        assertEquals(STEPWISE, node("a").execute("colo-query-resync-rate", Json.object()).path("rate").asLong());
+        assertEquals(
+                STEPWISE,
+                node("a")
+                        .execute("colo-query-resync-rate", Json.object())
+                        .path("rate")
+                        .asLong());
         assertTrue(awaitResync() <= left);
 
         setRate("a", 0);
@@ -109,7 +115,9 @@ class ResyncTest {
             crash("b");
             write(client, RegionLog.REGION_BYTES);
             client.flush();
-            await().during(Duration.ofSeconds(1)).atMost(TIMEOUT).until(() -> markedRegions().contains(1L));
+            await().during(Duration.ofSeconds(1))
+                    .atMost(TIMEOUT)
+                    .until(() -> markedRegions().contains(1L));
         }
     }
 
@@ -126,7 +134,8 @@ class ResyncTest {
 
     /// Waits until a resync has taken its first step, and returns how many bytes it has to copy.
     private long awaitResync() {
-        await().atMost(TIMEOUT).until(() -> node("a").status().sync() != null && progress().copiedBytes() > 0);
+        await().atMost(TIMEOUT)
+                .until(() -> node("a").status().sync() != null && progress().copiedBytes() > 0);
         return progress().totalBytes();
     }
 
@@ -136,9 +145,13 @@ class ResyncTest {
 
     /// Returns the marks that the primary would find after a crash.
     private List<Long> markedRegions() throws IOException {
-        Path copy = Files.copy(directory.resolve("a.state.regions"), directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
+        Path copy = Files.copy(
+                directory.resolve("a.state.regions"), directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
         try (RegionLog log = RegionLog.open(copy, SIZE)) {
-            return LongStream.range(0, log.regions()).filter(it -> log.nextMarked(it) == it).boxed().toList();
+            return LongStream.range(0, log.regions())
+                    .filter(it -> log.nextMarked(it) == it)
+                    .boxed()
+                    .toList();
         }
     }
 
@@ -148,22 +161,25 @@ class ResyncTest {
 
     private void start(String host, long rate) throws Exception {
         String other = host.equals("a") ? "b" : "a";
-        nodes.put(host, ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
-                .mode(Mode.SYNC)
-                .state(directory.resolve(host + ".state"))
-                .export(socket(host, "guest"))
-                .listen(socket(host, "target"))
-                .monitor(socket(host, "monitor"))
-                .peer(socket(other, "target"), socket(other, "monitor"))
-                .heartbeatTimeout(TIMEOUT)
-                .ioTimeout(TIMEOUT)
-                .resyncRate(rate)
-                .clearInterval(Duration.ofMillis(200))
-                .build()));
+        nodes.put(
+                host,
+                ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
+                        .mode(Mode.SYNC)
+                        .state(directory.resolve(host + ".state"))
+                        .export(socket(host, "guest"))
+                        .listen(socket(host, "target"))
+                        .monitor(socket(host, "monitor"))
+                        .peer(socket(other, "target"), socket(other, "monitor"))
+                        .heartbeatTimeout(TIMEOUT)
+                        .ioTimeout(TIMEOUT)
+                        .resyncRate(rate)
+                        .clearInterval(Duration.ofMillis(200))
+                        .build()));
     }
 
     private void awaitRunning() {
-        await().atMost(TIMEOUT).until(() -> nodes.values().stream().allMatch(it -> it.status().state() == State.RUNNING));
+        await().atMost(TIMEOUT)
+                .until(() -> nodes.values().stream().allMatch(it -> it.status().state() == State.RUNNING));
     }
 
     private void crash(String host) throws IOException {

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.primary;
 
-import java.util.concurrent.FutureTask;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -24,6 +23,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.server.NbdServer;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -156,16 +156,18 @@ class InlineWriteTest {
     private int writeUntilDoneAtOnce() {
         int[] value = new int[1];
         boolean[] handedOff = new boolean[1];
-        await().atMost(Duration.ofMinutes(1)).pollInterval(Duration.ofMillis(10)).until(() -> {
-            ByteBuffer bytes = bytes(++value[0]);
-            boolean done = pair.writeNow(0, bytes);
-            if (!done) {
-                pair.write(0, bytes, WriteFlag.NONE);
-            }
-            boolean first = done && handedOff[0];
-            handedOff[0] = !done;
-            return first;
-        });
+        await().atMost(Duration.ofMinutes(1))
+                .pollInterval(Duration.ofMillis(10))
+                .until(() -> {
+                    ByteBuffer bytes = bytes(++value[0]);
+                    boolean done = pair.writeNow(0, bytes);
+                    if (!done) {
+                        pair.write(0, bytes, WriteFlag.NONE);
+                    }
+                    boolean first = done && handedOff[0];
+                    handedOff[0] = !done;
+                    return first;
+                });
         return value[0];
     }
 

@@ -1,7 +1,5 @@
 package dev.lockstep.colo.primary;
 
-import dev.lockstep.block.filter.fault.FaultDevice;
-import dev.lockstep.block.filter.fault.Fault;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -15,6 +13,8 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.machine.Acknowledgement;
@@ -317,7 +317,8 @@ class PairDeviceTest {
     }
 
     @Test
-    void the_stop_policy_suspends_writes_and_only_the_reads_that_overlap_them_until_a_new_peer_connects() throws BlockException {
+    void the_stop_policy_suspends_writes_and_only_the_reads_that_overlap_them_until_a_new_peer_connects()
+            throws BlockException {
         pairUp();
         far.failure = new BlockException(Kind.GONE, "cut");
         Request inFlight = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));

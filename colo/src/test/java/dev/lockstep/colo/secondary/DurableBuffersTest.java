@@ -1,6 +1,5 @@
 package dev.lockstep.colo.secondary;
 
-import dev.lockstep.colo.GuestGate;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -24,6 +23,7 @@ import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
@@ -80,7 +80,8 @@ class DurableBuffersTest implements SecondaryStack.Listener {
             Identity next = checkpoint.at(checkpoint.epoch() + 1);
             try (SecondaryStack stack = restart(disk, checkpoint)) {
                 assertArrayEquals(guestSees, DiskModel.read(stack.guest().gate(), 0, MIB));
-                assertArrayEquals(filled(MIB, 1), DiskModel.read(stack.requireBuffers().hiddenView(), 0, MIB));
+                assertArrayEquals(
+                        filled(MIB, 1), DiskModel.read(stack.requireBuffers().hiddenView(), 0, MIB));
                 Gate target = stack.openTarget(true);
                 checkpoint(stack, next);
                 write(target, 0, MIB, 5);
@@ -112,16 +113,18 @@ class DurableBuffersTest implements SecondaryStack.Listener {
                 FileDevice second = FileDevice.create(FileOptions.of(directory.resolve("second")), half)) {
             BlockDevice disk = new Concatenation(List.of(new Gate(first), new Gate(second)));
             long last = 2 * half - 4 * KIB;
-            try (SecondaryStack stack =
-                    new SecondaryStack(new Gate(disk), new GuestGate(disk), BufferSource.of(BufferStore.inFolder(directory)), MIB, this)) {
+            try (SecondaryStack stack = new SecondaryStack(
+                    new Gate(disk), new GuestGate(disk), BufferSource.of(BufferStore.inFolder(directory)), MIB, this)) {
                 stack.requireBuffers().begin(FIRST);
                 write(stack.guest().gate(), last, 4 * KIB, 6);
-                assertArrayEquals(filled(4 * KIB, 6), DiskModel.read(stack.guest().gate(), last, 4 * KIB));
+                assertArrayEquals(
+                        filled(4 * KIB, 6), DiskModel.read(stack.guest().gate(), last, 4 * KIB));
             }
             try (SecondaryStack stack = begin(disk)) {
                 write(stack.guest().gate(), last, 4 * KIB, 7);
                 stack.openTarget(true).zero(0, 8L << 30, WriteFlag.UNMAP);
-                assertEquals(Layers.CLUSTER_BYTES + 4 * KIB, stack.requireBuffers().bufferedBytes());
+                assertEquals(
+                        Layers.CLUSTER_BYTES + 4 * KIB, stack.requireBuffers().bufferedBytes());
             }
             try (SecondaryStack stack = restart(disk, FIRST)) {
                 rollBack(stack);
@@ -135,14 +138,18 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     void the_three_views_follow_writes_and_checkpoints() throws Exception {
         try (SecondaryStack stack = begin(new MemoryDevice(MIB))) {
             Gate target = stack.openTarget(true);
-            List<BlockDevice> views = List.of(target, stack.requireBuffers().hiddenView(), stack.guest().gate());
+            List<BlockDevice> views = List.of(
+                    target, stack.requireBuffers().hiddenView(), stack.guest().gate());
             write(stack.guest().gate(), 0, 512, 2);
             write(target, 0, 512, 1);
             assertFirstBytes(views, 1, 0, 2);
             checkpoint(stack, FIRST.at(2));
             write(target, 0, 512, 3);
             assertFirstBytes(views, 3, 1, 1);
-            assertEquals(Kind.READ_ONLY, assertThrows(BlockException.class, () -> write(views.get(1), 0, 512, 4)).kind());
+            assertEquals(
+                    Kind.READ_ONLY,
+                    assertThrows(BlockException.class, () -> write(views.get(1), 0, 512, 4))
+                            .kind());
         }
     }
 
@@ -184,8 +191,8 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     }
 
     private SecondaryStack begin(BlockDevice disk) throws BlockException {
-        SecondaryStack stack =
-                new SecondaryStack(new Gate(disk), new GuestGate(disk), DurableBuffers.open(new BufferFolder(directory)), 16 * MIB, this);
+        SecondaryStack stack = new SecondaryStack(
+                new Gate(disk), new GuestGate(disk), DurableBuffers.open(new BufferFolder(directory)), 16 * MIB, this);
         stack.requireBuffers().begin(FIRST);
         return stack;
     }

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.secondary;
 
-import dev.lockstep.colo.GuestGate;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -16,6 +15,7 @@ import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.GuestHistory;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Standing;
 import java.nio.ByteBuffer;

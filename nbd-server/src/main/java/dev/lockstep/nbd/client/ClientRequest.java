@@ -74,12 +74,7 @@ final class ClientRequest implements Pending {
     int contextsAsked;
 
     ClientRequest(
-            NbdConnection connection,
-            int command,
-            int flags,
-            long offset,
-            long length,
-            @Nullable ByteBuffer payload) {
+            NbdConnection connection, int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
         this.connection = connection;
         this.command = command;
         this.flags = flags;
