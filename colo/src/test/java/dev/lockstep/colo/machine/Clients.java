@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.volume.RegisterHistory;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -13,8 +14,9 @@ import org.jspecify.annotations.Nullable;
 /// Ownership and the read lease are the real state machine's. The forwarder is modelled: a request may be
 /// delayed for any time, its reply may be lost, and a client may give up its channel at any moment, acquire
 /// the volume again and resend. A host has one request outstanding.
+///
+/// `VolumeFaultsTest` runs the real volume, whose threads and sockets cannot be simulated, through fewer histories.
 final class Clients {
-    private static final long NEVER = Long.MAX_VALUE;
     private static final int HOSTS = 3;
 
     /// A read or a write, from its invocation to its response. Times count moves.
@@ -23,7 +25,7 @@ final class Clients {
         final boolean write;
         final long begin;
         int value;
-        long end = NEVER;
+        long end = RegisterHistory.NEVER;
 
         Request(int block, boolean write, int value, long begin) {
             this.block = block;
@@ -213,43 +215,11 @@ final class Clients {
                 .formatted(packet.request().write ? "write" : "read", packet.request().value, packet.request().block));
     }
 
-    /// The interval in which one value must be the register's: from the earliest response to the latest
-    /// invocation of its write and its reads. It is forward if that response comes first.
-    private record Zone(long earliestEnd, long latestBegin) {
-        boolean isForward() {
-            return earliestEnd < latestBegin;
-        }
-
-        boolean conflictsWith(Zone other) {
-            return earliestEnd < other.latestBegin && other.earliestEnd < latestBegin;
-        }
-    }
-
-    /// Checks that each block is a linearizable register. With distinct values, that holds if no read ends
-    /// before its write begins and no two zones conflict (Gibbons and Korach, "Testing Shared Memories").
+    /// Checks that each block is a linearizable register.
     void check() {
-        for (int block = 0; block < Host.BLOCKS; block++) {
-            Map<Integer, Zone> zones = new HashMap<>(Map.of(0, new Zone(-1, -1)));
-            for (Request request : history) {
-                if (request.block == block && request.write) {
-                    zones.put(request.value, new Zone(request.end, request.begin));
-                }
-            }
-            for (Request request : history) {
-                if (request.block == block && !request.write && request.end != NEVER) {
-                    Zone zone = zones.get(request.value);
-                    Invariants.require(zone != null, "a read returns a value that was written");
-                    zones.merge(
-                            request.value,
-                            new Zone(request.end, request.begin),
-                            (one, other) -> new Zone(
-                                    Math.min(one.earliestEnd(), other.earliestEnd()),
-                                    Math.max(one.latestBegin(), other.latestBegin())));
-                }
-            }
-            zones.forEach((value, zone) -> zones.forEach((otherValue, other) -> Invariants.require(
-                    value.equals(otherValue) || !zone.isForward() || !zone.conflictsWith(other),
-                    "every block is a linearizable register")));
-        }
+        RegisterHistory.violation(history.stream()
+                        .map(it -> new RegisterHistory.Access(it.block, it.write, it.value, it.begin, it.end))
+                        .toList())
+                .ifPresent(violation -> Invariants.require(false, violation));
     }
 }

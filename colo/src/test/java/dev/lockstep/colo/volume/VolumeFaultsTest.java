@@ -1,0 +1,414 @@
+package dev.lockstep.colo.volume;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.volume.ClientHistory.Connection;
+import dev.lockstep.colo.volume.ClientHistory.Rule;
+import dev.lockstep.colo.volume.ClientHistory.Violation;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Optional;
+import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Runs the clients of real volumes on four hosts through faults, and checks their [ClientHistory].
+///
+/// The seed chooses the faults and the requests, but not how the threads interleave.
+@Slow
+class VolumeFaultsTest {
+    /// The blocks that clients use during a fault. As many more are written only before it.
+    private static final int BUSY_BLOCKS = 6;
+
+    private static final int FORMER_OWNERS_MAX = 2;
+    private static final int LOST_REPLIES = 8;
+
+    private enum Fault {
+        MIGRATION,
+        LOST_REPLIES,
+        SWITCHOVER,
+        FAILOVER,
+        SECONDARY_KILLED,
+        PRIMARY_STOPPED,
+        PRIMARY_KILLED,
+        SOLE_PRIMARY_KILLED,
+        PRIMARY_LOSES_POWER,
+        SOLE_PRIMARY_LOSES_POWER,
+        BOTH_LOSE_POWER,
+        WRITE_BACK_FAILS,
+        SOLE_WRITE_BACK_FAILS;
+
+        boolean needsSolePrimary() {
+            return name().startsWith("SOLE_");
+        }
+
+        boolean needsPair() {
+            return !needsSolePrimary() && this != MIGRATION && this != LOST_REPLIES && this != PRIMARY_STOPPED;
+        }
+
+        /// Whether every copy of an unflushed write can be lost. All other faults are invisible to clients.
+        boolean losesWrites() {
+            return this == SOLE_PRIMARY_LOSES_POWER || this == BOTH_LOSE_POWER || this == SOLE_WRITE_BACK_FAILS;
+        }
+    }
+
+    private final Random random = Seeds.scrambled(Seeds.next("VolumeFaultsTest"));
+    private final ClientHistory history = new ClientHistory();
+    private final ExecutorService threads = Executors.newCachedThreadPool();
+    private final List<Connection> readers = new ArrayList<>();
+
+    /// The connections that have written, oldest first. The last one is the owner's.
+    private final List<Connection> writers = new ArrayList<>();
+
+    private final Set<Connection> failed = ConcurrentHashMap.newKeySet();
+    private final Set<String> restartedHosts = ConcurrentHashMap.newKeySet();
+    private final List<String> log = new ArrayList<>();
+    private UnaryOperator<String> stateMutation = UnaryOperator.identity();
+    private volatile boolean busy;
+    private Cluster cluster;
+
+    @BeforeEach
+    void startCluster(@TempDir Path directory) throws Exception {
+        cluster = new Cluster(directory);
+        cluster.start();
+    }
+
+    @AfterEach
+    void stopCluster() throws IOException {
+        busy = false;
+        connections().forEach(connection -> connection.device.close());
+        cluster.close();
+        threads.close();
+    }
+
+    @Test
+    void the_volume_keeps_its_guarantees_through_every_fault() throws Exception {
+        moveOwner("c");
+        for (int pass = 0; pass < Rounds.of(1); pass++) {
+            List<Fault> faults = new ArrayList<>(List.of(Fault.values()));
+            Collections.shuffle(faults, random);
+            for (Fault fault : faults) {
+                prepare(fault);
+                if (random.nextInt(3) == 0) {
+                    moveOwner(anotherHost());
+                }
+                run(fault, random.nextInt(5) > 0);
+            }
+        }
+        Optional<Violation> violation = history.violation();
+        violation.ifPresent(_ -> System.out.println(history.describe()));
+        assertEquals(Optional.empty(), violation, log::toString);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"a", "c"})
+    void a_client_finds_out_that_a_failed_write_back_has_lost_its_writes(String host) throws Exception {
+        prepare(Fault.SOLE_WRITE_BACK_FAILS);
+        Connection owner = moveOwner(host);
+        run(Fault.SOLE_WRITE_BACK_FAILS, false);
+        assertTrue(failed.contains(owner));
+        assertEquals(Optional.empty(), history.violation());
+    }
+
+    @Test
+    void a_client_finds_out_that_a_forced_promotion_has_lost_flushed_writes() throws Exception {
+        Connection attached = history.record("c", cluster.connect("c"));
+        readers.add(attached);
+        Connection owner = moveOwner("b");
+        cluster.kill("a");
+        Cluster.until(() -> cluster.node("b").status().state() == State.DEGRADED);
+        cluster.node("b").failover(FailoverTo.LATEST, false);
+        assertTrue(owner.write(0, true) && attached.read(0));
+        cluster.kill("b");
+        cluster.start("a");
+        cluster.node("a").failover(FailoverTo.LATEST, true);
+        assertFalse(attached.flush());
+    }
+
+    @Test
+    void a_power_cut_is_reported_and_a_mutant_that_takes_it_for_a_clean_stop_is_caught() throws Exception {
+        prepare(Fault.SOLE_PRIMARY_LOSES_POWER);
+        Connection owner = moveOwner("c");
+        run(Fault.SOLE_PRIMARY_KILLED, false);
+        run(Fault.PRIMARY_STOPPED, false);
+        run(Fault.SOLE_PRIMARY_LOSES_POWER, false);
+        assertTrue(failed.contains(owner));
+        assertEquals(Optional.empty(), history.violation());
+
+        stateMutation = text -> text.replace("open true", "open false");
+        run(Fault.SOLE_PRIMARY_LOSES_POWER, false);
+        assertEquals(Optional.of(Rule.LINEARIZABLE_AND_FLUSHED), history.violation().map(Violation::rule));
+    }
+
+    @Test
+    void a_former_owner_that_returns_first_is_rejected_and_a_mutant_that_forgets_the_owner_is_caught()
+            throws Exception {
+        prepare(Fault.SOLE_PRIMARY_KILLED);
+        for (Fault restart : List.of(Fault.PRIMARY_STOPPED, Fault.SOLE_PRIMARY_KILLED)) {
+            moveOwner("c");
+            moveOwner("d");
+            run(restart, false);
+        }
+        assertEquals(Optional.empty(), history.violation());
+
+        moveOwner("c");
+        moveOwner("d");
+        stateMutation = text -> text.replaceAll("owner .*\n", "");
+        restart("a", false);
+        cluster.link("c").setCut(false);
+        boolean _ = writers.get(writers.size() - 2).write(0, false);
+        assertEquals(Optional.of(Rule.FORMER_OWNER_CANNOT_WRITE), history.violation().map(Violation::rule));
+    }
+
+    private void prepare(Fault fault) throws Exception {
+        if (fault.needsPair()) {
+            cluster.awaitRunning();
+        } else if (fault.needsSolePrimary() && cluster.isPaired()) {
+            kill(Cluster.other(cluster.primary()));
+            cluster.awaitServing();
+        }
+        replaceFailedConnections();
+    }
+
+    /// Makes another host the owner. An attached former owner is cut off, so that it does not learn of that.
+    private Connection moveOwner(String host) throws Exception {
+        if (!writers.isEmpty()) {
+            Connection former = writers.getLast();
+            assertTrue(former.flush(), log::toString);
+            if (Cluster.ATTACHED.contains(former.host)) {
+                cluster.link(former.host).setCut(true);
+            }
+        }
+        return addWriter(host);
+    }
+
+    private Connection addWriter(String host) throws IOException {
+        log.add("owner " + host);
+        if (Cluster.ATTACHED.contains(host)) {
+            cluster.link(host).setCut(false);
+        }
+        Connection owner = history.record(host, cluster.connect(host));
+        writers.add(owner);
+        assertTrue(owner.write(0, false), log::toString);
+        return owner;
+    }
+
+    private String anotherHost() {
+        List<String> hosts = hosts().filter(host -> writers.isEmpty() || !host.equals(writers.getLast().host))
+                .toList();
+        return hosts.get(random.nextInt(hosts.size()));
+    }
+
+    private Stream<String> hosts() {
+        return Stream.concat(Cluster.NODES.stream(), Cluster.ATTACHED.stream()).filter(cluster::isUp);
+    }
+
+    private List<Connection> connections() {
+        return Stream.concat(writers.stream(), readers.stream()).toList();
+    }
+
+    /// Injects a fault after unflushed writes, and then lets every client look for its effects.
+    ///
+    /// @param concurrent whether the clients also send requests during the fault
+    private void run(Fault fault, boolean concurrent) throws Exception {
+        log.add("%d: %s%s".formatted(history.now(), fault, concurrent ? " under load" : ""));
+        Connection owner = writers.getLast();
+        for (int block = 0; block < 2 * BUSY_BLOCKS; block++) {
+            assertTrue(owner.write(block, false), log::toString);
+        }
+        List<Future<?>> clients = concurrent || fault == Fault.LOST_REPLIES ? startClients(owner) : List.of();
+        long begin = history.now();
+        inject(fault);
+        cluster.awaitServing();
+        for (String host : Cluster.ATTACHED) {
+            cluster.link(host).setCut(false);
+        }
+        busy = false;
+        for (Future<?> client : clients) {
+            client.get();
+        }
+        if (fault.losesWrites()) {
+            history.cacheLost(begin);
+        }
+        audit();
+        for (Connection connection : connections()) {
+            assertTrue(
+                    !failed.contains(connection)
+                            || restartedHosts.contains(connection.host)
+                            || (fault.losesWrites() && connection.host.equals(owner.host))
+                            || fault == Fault.SOLE_WRITE_BACK_FAILS,
+                    () -> "a client on %s has noticed a fault that lost none of its writes: %s"
+                            .formatted(connection.host, log));
+        }
+        replaceFailedConnections();
+    }
+
+    private List<Future<?>> startClients(Connection owner) {
+        busy = true;
+        // Frequent flushes would leave nothing to lose.
+        int flushPercent = random.nextBoolean() ? 0 : 5;
+        List<Future<?>> clients = new ArrayList<>();
+        for (Connection connection : connections()) {
+            boolean writes = writers.contains(connection);
+            for (int thread = 0; thread < (connection.equals(owner) ? 3 : 1); thread++) {
+                Random own = new Random(random.nextLong());
+                clients.add(threads.submit(() -> {
+                    while (busy && !failed.contains(connection)) {
+                        request(connection, writes, flushPercent, own);
+                        LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(own.nextInt(10)));
+                    }
+                }));
+            }
+        }
+        return clients;
+    }
+
+    private void request(Connection connection, boolean writes, int flushPercent, Random own) {
+        int roll = own.nextInt(100);
+        int block = own.nextInt(BUSY_BLOCKS);
+        if (writes && roll >= 50) {
+            // The writes of a former owner fail. The owner's are checked after the fault.
+            boolean _ = connection.write(block, roll >= 95);
+        } else if (!(roll < flushPercent ? connection.flush() : connection.read(block))) {
+            failed.add(connection);
+        }
+    }
+
+    /// Lets the former owners write before the owner does, and lets all clients flush and read.
+    private void audit() {
+        for (Connection writer : writers) {
+            if (!writer.write(0, false) && writer.equals(writers.getLast())) {
+                failed.add(writer);
+            }
+        }
+        for (Connection connection : connections()) {
+            boolean works = connection.flush();
+            for (int block = 0; block < 2 * BUSY_BLOCKS; block++) {
+                works &= connection.read(block);
+            }
+            if (!works) {
+                failed.add(connection);
+            }
+        }
+    }
+
+    /// Closes the connections that are of no further use, and leaves an owner, and a reader on each host.
+    private void replaceFailedConnections() throws IOException {
+        List<Connection> ended = new ArrayList<>(connections().stream()
+                .filter(it -> failed.contains(it) || restartedHosts.contains(it.host))
+                .toList());
+        ended.addAll(writers.subList(0, Math.max(0, writers.size() - 1 - FORMER_OWNERS_MAX)));
+        boolean ownerEnded = !writers.isEmpty() && ended.contains(writers.getLast());
+        String nextOwner = ownerEnded ? Cluster.ATTACHED.get(random.nextInt(Cluster.ATTACHED.size())) : "";
+        ended.forEach(connection -> connection.device.close());
+        writers.removeAll(ended);
+        readers.removeAll(ended);
+        restartedHosts.clear();
+        for (String host : hosts().toList()) {
+            if (readers.stream().noneMatch(reader -> reader.host.equals(host))) {
+                readers.add(history.record(host, cluster.connect(host)));
+            }
+        }
+        if (ownerEnded) {
+            addWriter(nextOwner);
+        }
+    }
+
+    private void inject(Fault fault) throws Exception {
+        String primary = cluster.primary();
+        String secondary = Cluster.other(primary);
+        switch (fault) {
+            case MIGRATION -> addWriter(anotherHost());
+            case LOST_REPLIES -> loseReplies();
+            case SWITCHOVER -> cluster.node(primary).switchover();
+            case FAILOVER -> {
+                kill(primary);
+                Cluster.until(() -> cluster.node(secondary).status().state() == State.DEGRADED);
+                cluster.node(secondary).failover(FailoverTo.LATEST, false);
+            }
+            case SECONDARY_KILLED -> kill(secondary);
+            case PRIMARY_STOPPED -> restart(primary, false);
+            case PRIMARY_KILLED, SOLE_PRIMARY_KILLED -> restart(primary, true);
+            case PRIMARY_LOSES_POWER, SOLE_PRIMARY_LOSES_POWER -> cutPower(List.of(primary));
+            case BOTH_LOSE_POWER -> cutPower(List.of(primary, secondary));
+            case WRITE_BACK_FAILS, SOLE_WRITE_BACK_FAILS -> failWriteBack(primary);
+        }
+    }
+
+    private void loseReplies() throws IOException {
+        for (String host : Cluster.ATTACHED) {
+            cluster.link(host).setCut(false);
+            for (int reply = 0; reply < LOST_REPLIES; reply++) {
+                cluster.link(host).loseReply(1 + random.nextInt(10));
+                Cluster.until(cluster.link(host)::hasLostReply);
+            }
+        }
+    }
+
+    private void kill(String host) throws IOException {
+        restartedHosts.add(host);
+        cluster.kill(host);
+    }
+
+    private void restart(String host, boolean killed) throws Exception {
+        if (killed) {
+            kill(host);
+        } else {
+            restartedHosts.add(host);
+            cluster.stop(host);
+        }
+        start(host);
+    }
+
+    private void cutPower(List<String> hosts) throws Exception {
+        for (String host : hosts) {
+            kill(host);
+            // One block that the clients do not write again is always lost.
+            long lost = random.nextLong() | 1L << BUSY_BLOCKS;
+            cluster.disk(host).loseCache(block -> (lost >> block & 1) != 0);
+        }
+        for (String host : hosts) {
+            start(host);
+        }
+    }
+
+    private void start(String host) throws Exception {
+        cluster.editState(host, stateMutation);
+        cluster.start(host);
+    }
+
+    /// Fails the flush of a client that has not written, so that the owner gets no error from it.
+    private void failWriteBack(String primary) throws Exception {
+        boolean alone = !cluster.isPaired();
+        cluster.disk(primary).setWriteBackFails(true);
+        Connection bystander = history.record(primary, cluster.connect(primary));
+        assertEquals(!alone, bystander.flush(), log::toString);
+        bystander.device.close();
+        cluster.awaitDiskFailed(primary, true);
+        cluster.disk(primary).setWriteBackFails(false);
+        cluster.awaitDiskFailed(primary, false);
+    }
+}
