@@ -51,7 +51,7 @@ public final class Forwarder implements AutoCloseable {
     private volatile boolean closed;
 
     /// Counts the reasons to poll at once.
-    private final AtomicLong demands = new AtomicLong();
+    private final AtomicLong pollRequests = new AtomicLong();
 
     /// @param takesPrimaryRole whether the primary is asked to switch over when this host acquires the volume
     public Forwarder(Volume volume, List<Peer> peers, boolean takesPrimaryRole) {
@@ -59,7 +59,7 @@ public final class Forwarder implements AutoCloseable {
         this.takesPrimaryRole = takesPrimaryRole;
         pair = peers.getFirst().target().export();
         candidates = peers.stream().map(Candidate::new).toList();
-        volume.onDemand(this::pollSoon);
+        volume.onWait(this::pollSoon);
     }
 
     public void start() {
@@ -104,7 +104,7 @@ public final class Forwarder implements AutoCloseable {
     }
 
     private void pollSoon() {
-        demands.incrementAndGet();
+        pollRequests.incrementAndGet();
         wake.signal();
     }
 
@@ -158,7 +158,7 @@ public final class Forwarder implements AutoCloseable {
 
         private void run() {
             while (!closed) {
-                long seen = demands.get();
+                long seen = pollRequests.get();
                 long begin = System.nanoTime();
                 boolean awaits = needsRoute();
                 Optional<VolumeProtocol.Offer> offer = poll(awaits);
@@ -169,7 +169,7 @@ public final class Forwarder implements AutoCloseable {
                     LockSupport.parkNanos(awaits ? begin + WAITING_NANOS - System.nanoTime() : 0);
                 } else if (client == null) {
                     LockSupport.parkNanos(volume.waiting() > 0 ? WAITING_NANOS : Timing.TICK_NANOS);
-                } else if (!wake.await(() -> demands.get() != seen, Timing.TICK_NANOS)) {
+                } else if (!wake.await(() -> pollRequests.get() != seen, Timing.TICK_NANOS)) {
                     closeSpare();
                 }
             }

@@ -9,6 +9,7 @@ import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.client.UnflushedWrites;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -27,13 +28,17 @@ import org.slf4j.LoggerFactory;
 /// The disks of a pair as the clients of one host use them, wherever the primary is.
 ///
 /// A request that finds no route, or whose route ends, waits for the next route and is sent again. It fails
-/// when the time-out expires, or when the new primary lacks writes that this host's clients were told are
-/// complete. If it may lack only unflushed writes, they are [read back][UnflushedWrites] first. All methods are
+/// when the time-out expires, or when the new primary lacks writes that this host has acknowledged.
+/// If it may lack only unflushed writes, they are [read back][UnflushedWrites] first. All methods are
 /// thread-safe.
 ///
 /// @hidden
 public final class Volume implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
+    static final String WRITES_LOST =
+            "the primary has crashed or its disk has failed, and writes that were acknowledged"
+                    + " but not flushed are missing or cannot be verified; restart the guest, whose caches do not match the disk";
 
     /// The pause before a request is sent again on the route that has just failed it.
     private static final long RETRY_NANOS = TimeUnit.MILLISECONDS.toNanos(20);
@@ -82,7 +87,7 @@ public final class Volume implements AutoCloseable {
     /// The connections that own the volume or are about to acquire it; null if there are none.
     private volatile @Nullable ClientGroup group;
 
-    private volatile Runnable demand = () -> {};
+    private volatile Runnable waitListener = () -> {};
     private volatile boolean closed;
 
     /// @param timeoutNanos how long a request waits for a route
@@ -217,8 +222,8 @@ public final class Volume implements AutoCloseable {
     }
 
     /// Sets what runs, without blocking, when a request begins to wait for a route.
-    void onDemand(Runnable action) {
-        demand = action;
+    void onWait(Runnable action) {
+        waitListener = action;
     }
 
     boolean hasClients() {
@@ -237,7 +242,8 @@ public final class Volume implements AutoCloseable {
     }
 
     SharedDisk sharedDisk(String disk) {
-        return sharedDisks.computeIfAbsent(disk, _ -> new SharedDisk(new RangeLock(), new UnflushedWrites(disk)));
+        return sharedDisks.computeIfAbsent(
+                disk, _ -> new SharedDisk(new RangeLock(), new UnflushedWrites(UnflushedWrites.Unverifiable.LOST)));
     }
 
     /// Returns the binding if it leads to this host's disks; otherwise null.
@@ -277,13 +283,29 @@ public final class Volume implements AutoCloseable {
             boolean verifies = client.unflushed().needsVerification();
             client.requireNoLoss();
             if (verifies) {
-                boolean _ = attempt(client, current, false, (device, route) -> {
-                    client.unflushed().verify(device, route);
-                    return true;
-                });
+                verify(client, current);
             } else if (attempt(client, current, write, request)) {
                 return;
             }
+        }
+    }
+
+    /// Reads this host's unflushed writes back. One that the primary cannot read counts as lost.
+    private void verify(VolumeClient client, Binding current) {
+        UnflushedWrites unflushed = client.unflushed();
+        try {
+            boolean _ = attempt(client, current, false, (device, route) -> {
+                reportLoss(client, unflushed.verify(device::read, route));
+                return true;
+            });
+        } catch (BlockException _) {
+            reportLoss(client, unflushed.conclude(false, current.number()));
+        }
+    }
+
+    private static void reportLoss(VolumeClient client, boolean present) {
+        if (!present) {
+            LOG.warn("{}: all requests on earlier connections fail: {}", client.description(), WRITES_LOST);
         }
     }
 
@@ -310,7 +332,7 @@ public final class Volume implements AutoCloseable {
 
     private void pause(Route failed) {
         waiting.incrementAndGet();
-        demand.run();
+        waitListener.run();
         boolean _ = routeChanged.await(() -> !isCurrent(failed), RETRY_NANOS);
         waiting.decrementAndGet();
     }
@@ -335,7 +357,7 @@ public final class Volume implements AutoCloseable {
                 return current;
             }
             waiting.incrementAndGet();
-            demand.run();
+            waitListener.run();
             boolean _ = routeChanged.await(() -> binding != null || closed || client.isClosed(), left);
             waiting.decrementAndGet();
         }

@@ -8,7 +8,8 @@ import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.colo.volume.UnflushedWrites.Write;
+import dev.lockstep.nbd.client.UnflushedWrites;
+import dev.lockstep.nbd.client.UnflushedWrites.Write;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -62,7 +63,7 @@ final class VolumeClient implements BlockDevice {
     /// closed, because a client that reconnects automatically would not notice the loss.
     void requireNoLoss() throws BlockException {
         if (unflushed.areLostSince(firstRoute)) {
-            throw new BlockException(Kind.IO, "%s: %s".formatted(description(), UnflushedWrites.LOST));
+            throw new BlockException(Kind.IO, "%s: %s".formatted(description(), Volume.WRITES_LOST));
         }
     }
 
@@ -166,7 +167,11 @@ final class VolumeClient implements BlockDevice {
 
     @Override
     public void flush() throws BlockException {
-        volume.execute(this, false, unflushed::flush);
+        volume.execute(this, false, (device, route) -> {
+            long covered = unflushed.beginFlush();
+            device.flush();
+            return unflushed.completeFlush(covered, route);
+        });
     }
 
     @Override

@@ -49,6 +49,10 @@ final class Connections {
     private final int count;
     private final RemoteExport export;
     private final Thread watchdog;
+
+    /// Null if lost connections are not replaced, or if the server has no cache.
+    private final @Nullable WriteVerifier verifier;
+
     private volatile boolean closed;
 
     /// Guards: downSince, failFast. Condition: `changed` is signalled when a connection becomes available, or when
@@ -84,6 +88,7 @@ final class Connections {
             throw e;
         }
         this.export = at(0).export();
+        this.verifier = reconnects() && export.has(NbdProtocol.FLAG_SEND_FLUSH) ? new WriteVerifier() : null;
         watchdog.start();
         if (reconnects()) {
             keepers.subList(0, count).forEach(Thread::start);
@@ -167,6 +172,11 @@ final class Connections {
 
     int count() {
         return count;
+    }
+
+    @Nullable
+    WriteVerifier verifier() {
+        return verifier;
     }
 
     /// Whether a lost connection is replaced.
@@ -317,6 +327,10 @@ final class Connections {
             fail(cannotUse("after reconnecting " + lack));
             return;
         }
+        if (!hasUnflushedWrites(fresh)) {
+            fresh.close();
+            return;
+        }
         lock.lock();
         try {
             places.set(place, fresh);
@@ -329,6 +343,28 @@ final class Connections {
         if (isOver()) {
             fresh.close();
         }
+    }
+
+    /// Returns whether a new connection shows the unflushed writes. If the server has lost them, the device fails.
+    private boolean hasUnflushedWrites(NbdConnection fresh) {
+        BlockException cause = null;
+        try {
+            if (verifier == null || verifier.verify(fresh)) {
+                return true;
+            }
+        } catch (BlockException e) {
+            if (fresh.isLost()) {
+                return false;
+            }
+            cause = e;
+        }
+        fail(new BlockException(
+                Kind.IO,
+                ("%s: after reconnecting, writes that the server acknowledged but did not flush are missing;"
+                                + " restart the disk's user, whose caches do not match the disk")
+                        .formatted(options.uri()),
+                cause));
+        return false;
     }
 
     private static Duration longer(Duration pause) {

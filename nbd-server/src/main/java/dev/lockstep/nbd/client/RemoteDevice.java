@@ -30,8 +30,9 @@ import org.jspecify.annotations.Nullable;
 /// With it, a lost connection is replaced whenever the server becomes reachable again. Meanwhile requests use the
 /// other connections or wait. When no connection has worked for the delay, requests fail immediately until one
 /// does. A request that was in flight is sent again by the thread that awaits it, if that is safe; see `Replay`.
-/// The device fails permanently if the export returns smaller or with fewer capabilities, or if the server violates
-/// the protocol. If the export returns larger, the device keeps its old size.
+/// The device fails permanently if the export returns smaller or with fewer capabilities, if it has lost writes
+/// that were acknowledged but not flushed, or if the server violates the protocol. If the export returns larger, the
+/// device keeps its old size.
 public final class RemoteDevice implements Startable, Abortable {
     /// The longest zero, discard or status request with a compact header, whose length ends before
     /// 4 GiB.
@@ -314,7 +315,11 @@ public final class RemoteDevice implements Startable, Abortable {
     private Pending start(int command, int flags, long offset, long length, @Nullable ByteBuffer payload) {
         // The caller may change the position of its buffer while it waits.
         ByteBuffer bytes = payload == null ? null : payload.duplicate();
-        return new Replay(connections, connection -> connection.startRequest(command, flags, offset, length, bytes));
+        Replay.Attempt attempt = connection -> connection.startRequest(command, flags, offset, length, bytes);
+        WriteVerifier verifier = connections.verifier();
+        return verifier == null
+                ? new Replay(connections, attempt)
+                : verifier.start(connections, attempt, command, flags, offset, length, bytes);
     }
 
     /// Returns the cause of the device's permanent failure, or null while it works or may reconnect.

@@ -20,10 +20,9 @@ import dev.lockstep.block.Pending;
 /// the request, so the request fails.
 ///
 /// **Limits.** A network that drops a connection's state is indistinguishable from a server that exited. A server
-/// that lost acknowledged but unflushed writes in a power failure will complete a later flush successfully, because
-/// NBD gives a client no way to detect a server restart. QEMU retries every request after any loss, under the same
-/// assumption. A caller that cannot accept this, such as the replicated pair, leaves [Timeouts#reconnectDelay] at
-/// zero and treats the loss as a disk failure.
+/// that lost acknowledged but unflushed writes in a power failure would complete a later flush successfully;
+/// [WriteVerifier] detects that within its limits. A caller that cannot accept these, such as the replicated pair,
+/// leaves [Timeouts#reconnectDelay] at zero and treats the loss as a disk failure.
 final class Replay implements Pending {
     /// A request during which the connection was lost this often is probably the cause.
     private static final int ATTEMPTS_MAX = 16;

@@ -40,6 +40,8 @@ import org.awaitility.Awaitility;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests a device that is configured to reconnect after losing its connection.
 class ReconnectTest {
@@ -371,6 +373,32 @@ class ReconnectTest {
             });
         } finally {
             server.get().close();
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {1, 3})
+    void a_flush_fails_after_a_restart_only_if_the_server_has_lost_unflushed_writes(int connections) throws Exception {
+        Gate disk = new Gate(new MemoryDevice(1 << 20));
+        Exports exports = Exports.of(new Export("disk", disk));
+        Address address = new Address.Unix(directory.resolve("s"));
+        NbdServer server = NbdServer.start(exports);
+        server.listen(address);
+        RemoteOptions options = RemoteOptions.of(new NbdUri(address, "disk")).withConnections(connections);
+        try (RemoteDevice device = RemoteDevice.open(options.withReconnectDelay(LONG))) {
+            for (int round = 1; round <= 2; round++) {
+                device.write(1000, ByteBuffer.allocate(10_000).put(9000, (byte) round), WriteFlag.NONE);
+                device.write(1 << 16, ByteBuffer.allocate(4096).put(0, (byte) round), WriteFlag.NONE);
+                device.discard(1 << 16, 1 << 16);
+                server.close();
+                disk.zero(round == 1 ? 1 << 16 : 0, 1 << 16, WriteFlag.NONE);
+                server = NbdServer.start(exports);
+                server.listen(address);
+                assertEquals(round == 1, works(device));
+            }
+            assertTrue(String.valueOf(device.failure()).contains("did not flush are missing"));
+        } finally {
+            server.close();
         }
     }
 

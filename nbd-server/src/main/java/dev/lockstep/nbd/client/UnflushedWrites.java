@@ -1,6 +1,5 @@
-package dev.lockstep.colo.volume;
+package dev.lockstep.nbd.client;
 
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -10,22 +9,29 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
-/// The checksums of the writes to one disk that this host has acknowledged and no flush has covered yet.
+/// The checksums of the writes to one remote disk that were acknowledged and that no flush has covered yet.
 ///
-/// A primary that has crashed cannot know whether it has lost such writes. This host then reads them back before
-/// its next request. Writes that cannot be verified count as lost: those beyond [#PIECES_MAX], and those that
-/// overlap differently sized parts of a block. The next flush ends that condition.
+/// A server that has crashed cannot know whether it has lost such writes, so its client reads them back. Some
+/// writes cannot be verified: those beyond [#PIECES_MAX], and those that overlap differently sized parts of a
+/// block. The next flush ends that condition.
 ///
-/// Routes are identified by their number in the [Volume], which increases. All methods are thread-safe. The
-/// caller has at most one write to a range outstanding.
-final class UnflushedWrites {
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+/// A *route* is a way to the disk, such as a connection; the caller numbers them in ascending order from 0. All
+/// methods are thread-safe. The caller has at most one write to a range outstanding.
+///
+/// @hidden
+public final class UnflushedWrites {
+    /// What is assumed of writes that cannot be verified.
+    public enum Unverifiable {
+        PRESENT,
+        LOST
+    }
 
-    static final String LOST = "the primary has crashed or its disk has failed, and writes that were acknowledged"
-            + " but not flushed are missing or cannot be verified; restart the guest, whose caches do not match the disk";
+    /// Reads from the disk.
+    @FunctionalInterface
+    public interface Reader {
+        void read(long offset, ByteBuffer target) throws BlockException;
+    }
 
     static final int BLOCK_BYTES = 4096;
 
@@ -39,7 +45,7 @@ final class UnflushedWrites {
     ///
     /// @param data null for zeroes
     /// @param durable whether it needs no flush
-    record Write(long offset, long length, @Nullable ByteBuffer data, boolean durable) {
+    public record Write(long offset, long length, @Nullable ByteBuffer data, boolean durable) {
         private long pieceCount() {
             return length == 0 ? 0 : (offset + length - 1) / BLOCK_BYTES - offset / BLOCK_BYTES + 1;
         }
@@ -72,7 +78,7 @@ final class UnflushedWrites {
         }
     }
 
-    private final String disk;
+    private final Unverifiable assumption;
 
     /// Lets one thread at a time read back.
     private final Semaphore verifying = new Semaphore(1);
@@ -92,7 +98,7 @@ final class UnflushedWrites {
     /// The sequence number at which the last flush began.
     private volatile long flushBegan;
 
-    /// The last route to a primary that may have lost writes.
+    /// The last route that may lack writes.
     private long lastSuspect;
 
     /// The first such route since the writes were last verified, or 0.
@@ -101,9 +107,8 @@ final class UnflushedWrites {
     /// The last route that was found to lack writes, or 0.
     private volatile long lostAt;
 
-    /// @param disk the disk's name, for the log
-    UnflushedWrites(String disk) {
-        this.disk = disk;
+    public UnflushedWrites(Unverifiable assumption) {
+        this.assumption = assumption;
     }
 
     private static int checksum(ByteBuffer bytes, int position, int length) {
@@ -118,7 +123,7 @@ final class UnflushedWrites {
     }
 
     /// Notes a write that is about to be sent, and returns the checksums for [#complete]; null if it has none.
-    int @Nullable [] begin(Write write) {
+    public int @Nullable [] begin(Write write) {
         int[] checksums = isSuspended() || write.pieceCount() > PIECES_MAX ? null : write.checksums();
         lock.lock();
         try {
@@ -153,10 +158,32 @@ final class UnflushedWrites {
         unverifiable = ++sequence;
     }
 
+    /// Stops verifying the pieces that overlap a range, whose content has become undefined.
+    void forget(long offset, long length) {
+        lock.lock();
+        try {
+            pieces.subMap(offset - offset % BLOCK_BYTES, offset + length)
+                    .values()
+                    .removeIf(piece -> piece.end() > offset);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Makes all writes unverifiable until a flush begins.
+    void forgetAll() {
+        lock.lock();
+        try {
+            markUnverifiable();
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Records a write that has succeeded on a route.
     ///
-    /// @return false if it must be sent again, because a primary may have lost it since
-    boolean complete(Write write, int @Nullable [] checksums, long route) {
+    /// @return false if it must be sent again, because it may have been lost since
+    public boolean complete(Write write, int @Nullable [] checksums, long route) {
         lock.lock();
         try {
             if (route < lastSuspect) {
@@ -180,19 +207,21 @@ final class UnflushedWrites {
         }
     }
 
-    /// Flushes on a route, and forgets the writes that this covers.
-    ///
-    /// @return false if the flush must be sent again, because a primary may have lost writes since it began
-    boolean flush(BlockDevice device, long route) throws BlockException {
-        long covered;
+    /// Notes a flush that is about to be sent, and returns what it covers, for [#completeFlush].
+    public long beginFlush() {
         lock.lock();
         try {
-            covered = sequence;
-            flushBegan = covered;
+            flushBegan = sequence;
+            return sequence;
         } finally {
             lock.unlock();
         }
-        device.flush();
+    }
+
+    /// Forgets the writes that a successful flush on a route has covered.
+    ///
+    /// @return false if the flush must be sent again, because writes may have been lost since it began
+    public boolean completeFlush(long covered, long route) {
         lock.lock();
         try {
             if (route < lastSuspect) {
@@ -209,7 +238,7 @@ final class UnflushedWrites {
     }
 
     /// Notes that a route, and all later ones, may lack the writes so far.
-    void suspect(long route) {
+    public void suspect(long route) {
         lock.lock();
         try {
             lastSuspect = route;
@@ -222,59 +251,62 @@ final class UnflushedWrites {
     }
 
     /// Whether [#verify] must precede the next request.
-    boolean needsVerification() {
+    public boolean needsVerification() {
         return firstSuspect != 0;
     }
 
     /// Whether writes have been lost since a route was in use.
-    boolean areLostSince(long route) {
+    public boolean areLostSince(long route) {
         return route < lostAt;
     }
 
     /// Reads the writes back on a route, unless another thread has done so or the route is outdated.
-    void verify(BlockDevice device, long route) throws BlockException {
+    ///
+    /// @return false if this call has found a loss
+    public boolean verify(Reader reader, long route) throws BlockException {
         verifying.acquireUninterruptibly();
         try {
             List<Piece> expected;
-            boolean verifiable;
             lock.lock();
             try {
                 if (firstSuspect == 0 || route < lastSuspect) {
-                    return;
+                    return true;
                 }
                 expected = List.copyOf(pieces.values());
-                verifiable = unverifiable == 0;
             } finally {
                 lock.unlock();
             }
-            conclude(verifiable && arePresent(device, expected), route);
+            return conclude(arePresent(reader, expected), route);
         } finally {
             verifying.release();
         }
     }
 
-    private void conclude(boolean present, long route) {
+    /// Ends the verification on a route, unless it has ended or the route is outdated.
+    ///
+    /// @param present whether the writes that can be verified are present
+    /// @return false if this call has recorded a loss
+    public boolean conclude(boolean present, long route) {
         lock.lock();
         try {
-            if (route < lastSuspect) {
-                return;
+            if (firstSuspect == 0 || route < lastSuspect) {
+                return true;
             }
-            if (!present) {
+            boolean lost = !present || (unverifiable != 0 && assumption == Unverifiable.LOST);
+            if (lost) {
                 lostAt = firstSuspect;
                 pieces.clear();
                 unverifiable = 0;
             }
             firstSuspect = 0;
+            return !lost;
         } finally {
             lock.unlock();
-        }
-        if (!present) {
-            LOG.warn("volume {}: all requests on earlier connections fail: {}", disk, LOST);
         }
     }
 
     /// Compares pieces with the disk. Adjacent ones are read together.
-    private static boolean arePresent(BlockDevice device, List<Piece> expected) throws BlockException {
+    private boolean arePresent(Reader reader, List<Piece> expected) throws BlockException {
         ByteBuffer bytes = ByteBuffer.allocate(expected.isEmpty() ? 0 : READ_BYTES_MAX);
         for (int first = 0, end = 0; first < expected.size(); first = end) {
             long offset = expected.get(first).offset();
@@ -284,14 +316,25 @@ final class UnflushedWrites {
                     && length + expected.get(end).length() <= READ_BYTES_MAX) {
                 length += expected.get(end++).length();
             }
-            device.read(offset, bytes.slice(0, length));
+            reader.read(offset, bytes.slice(0, length));
             for (Piece piece : expected.subList(first, end)) {
                 int found = checksum(bytes, (int) (piece.offset() - offset), piece.length());
-                if (found != piece.checksum() && found != piece.pending()) {
+                if (found != piece.checksum() && !mayBeOverwritten(piece, found)) {
                     return false;
                 }
             }
         }
         return true;
+    }
+
+    /// Whether a later write explains the checksum that was found for a piece.
+    private boolean mayBeOverwritten(Piece piece, int found) {
+        lock.lock();
+        try {
+            Piece current = pieces.get(piece.offset());
+            return current == null || current.sequence() != piece.sequence() || current.pending() == found;
+        } finally {
+            lock.unlock();
+        }
     }
 }

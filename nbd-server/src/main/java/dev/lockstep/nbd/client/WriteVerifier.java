@@ -1,0 +1,127 @@
+package dev.lockstep.nbd.client;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Pending;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.nbd.NbdProtocol;
+import dev.lockstep.nbd.client.UnflushedWrites.Write;
+import java.nio.ByteBuffer;
+import java.util.concurrent.Semaphore;
+import java.util.function.LongPredicate;
+import org.jspecify.annotations.Nullable;
+
+/// Checks after a reconnect that the server still has the writes that it acknowledged and has not flushed.
+///
+/// NBD gives a client no way to detect a server restart, so the writes are read back. Those that
+/// [UnflushedWrites] cannot verify are assumed to be present, as QEMU assumes for all. Thread-safe.
+final class WriteVerifier {
+    private final UnflushedWrites unflushed = new UnflushedWrites(UnflushedWrites.Unverifiable.PRESENT);
+
+    /// The ranges of the writes in flight. The result of overlapping ones is unknown.
+    private final RangeLock inFlight = new RangeLock();
+
+    /// Lets one new connection at a time be verified.
+    private final Semaphore reconnecting = new Semaphore(1);
+
+    /// Counts the connections that have replaced lost ones. It is the route number for [#unflushed].
+    private volatile long reconnects;
+
+    /// Reads the unflushed writes back on a connection that carries no requests yet, and returns whether all are
+    /// present.
+    ///
+    /// @throws BlockException if a read fails
+    boolean verify(NbdConnection fresh) throws BlockException {
+        reconnecting.acquireUninterruptibly();
+        try {
+            long route = reconnects + 1;
+            reconnects = route;
+            unflushed.suspect(route);
+            // Another connection may have found the loss.
+            return unflushed.verify((offset, target) -> read(fresh, offset, target), route)
+                    && !unflushed.areLostSince(0);
+        } finally {
+            reconnecting.release();
+        }
+    }
+
+    private static void read(NbdConnection connection, long offset, ByteBuffer target) throws BlockException {
+        int max = connection.export().payloadMax();
+        for (int done = 0; done < target.remaining(); done += max) {
+            int length = Math.min(max, target.remaining() - done);
+            connection
+                    .start(NbdProtocol.CMD_READ, 0, offset + done, length, target.slice(done, length))
+                    .await();
+        }
+    }
+
+    /// Sends a request, and tracks it if it changes or flushes the disk.
+    Pending start(
+            Connections connections,
+            Replay.Attempt attempt,
+            int command,
+            int flags,
+            long offset,
+            long length,
+            @Nullable ByteBuffer payload) {
+        boolean durable = (flags & NbdProtocol.CMD_FLAG_FUA) != 0;
+        return switch (command) {
+            case NbdProtocol.CMD_FLUSH -> {
+                long covered = unflushed.beginFlush();
+                yield new Tracked(connections, attempt, route -> unflushed.completeFlush(covered, route));
+            }
+            case NbdProtocol.CMD_WRITE, NbdProtocol.CMD_WRITE_ZEROES ->
+                write(connections, attempt, new Write(offset, length, payload, durable));
+            case NbdProtocol.CMD_TRIM -> {
+                unflushed.forget(offset, length);
+                yield new Replay(connections, attempt);
+            }
+            default -> new Replay(connections, attempt);
+        };
+    }
+
+    private Pending write(Connections connections, Replay.Attempt attempt, Write write) {
+        RangeLock.Hold hold = inFlight.tryExclusive(write.offset(), write.length());
+        if (hold == null) {
+            unflushed.forgetAll();
+        }
+        int[] checksums = hold == null ? null : unflushed.begin(write);
+        Pending tracked = new Tracked(connections, attempt, route -> unflushed.complete(write, checksums, route));
+        return () -> {
+            try (hold) {
+                tracked.await();
+            } catch (BlockException e) {
+                unflushed.forget(write.offset(), write.length());
+                throw e;
+            }
+        };
+    }
+
+    /// A request that is sent again if its success was recorded too late for a verification.
+    private final class Tracked implements Pending {
+        private final Connections connections;
+        private final Replay.Attempt attempt;
+        private final LongPredicate record;
+        private Replay replay;
+        private long route;
+
+        /// @param record records the success on a route, and returns whether it counts
+        Tracked(Connections connections, Replay.Attempt send, LongPredicate record) {
+            this.connections = connections;
+            this.record = record;
+            attempt = connection -> {
+                route = reconnects;
+                return send.on(connection);
+            };
+            replay = new Replay(connections, attempt);
+        }
+
+        @Override
+        public void await() throws BlockException {
+            replay.await();
+            while (!record.test(route)) {
+                replay = new Replay(connections, attempt);
+                replay.await();
+            }
+        }
+    }
+}
