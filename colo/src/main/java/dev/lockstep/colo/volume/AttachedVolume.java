@@ -52,7 +52,7 @@ public final class AttachedVolume implements AutoCloseable {
         forwarder = new Forwarder(volume, nodes, false);
     }
 
-    /// Finds the primary, which tells the disks' names and sizes, and then accepts clients.
+    /// Finds the primary, which reports the disks' names and sizes, and then accepts clients.
     ///
     /// @param nodes both nodes of the pair
     /// @param monitor where a QMP monitor listens; null for none

@@ -90,19 +90,19 @@ public final class ClientServer implements Exports {
     }
 
     @Override
-    public Attachment attach(Export export, Runnable hangUp) {
-        connections.add(hangUp);
+    public Attachment attach(Export export, Runnable disconnect) {
+        connections.add(disconnect);
         // The refusal may have begun, and the connections may have been closed, since the name was resolved.
         if (refusal.get().isPresent()) {
-            hangUp.run();
+            disconnect.run();
         }
         Sessions current = sessions;
         if (current == null) {
-            return new Attachment(export.root(), () -> connections.remove(hangUp));
+            return new Attachment(export.root(), () -> connections.remove(disconnect));
         }
         VolumeClient client = current.open(export);
         return new Attachment(new Gate(client), () -> {
-            connections.remove(hangUp);
+            connections.remove(disconnect);
             client.close();
         });
     }

@@ -94,7 +94,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         Channel before = readers;
         if (!before.generation().equals(generation())) {
             readers = channel(served, false);
-            hangUp(before);
+            disconnect(before);
         }
     }
 
@@ -196,12 +196,12 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     private void fence(OpenWriter open) {
         open.gates().forEach(gate -> gate.fail(new BlockException(Kind.GONE, "another write channel has been opened")));
         if (open.remote() != null) {
-            hangUp(open.remote());
+            disconnect(open.remote());
         }
     }
 
-    private void hangUp(Channel channel) {
-        Thread.ofVirtual().name("colo-hang-up").start(() -> {
+    private void disconnect(Channel channel) {
+        Thread.ofVirtual().name("colo-disconnect").start(() -> {
             try {
                 for (Export export : channel.exports()) {
                     server.hangUp(export);
@@ -252,7 +252,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     @Override
     public void close() {
         closed = true;
-        hangUp(readers);
+        disconnect(readers);
         OpenWriter open = writer;
         if (open != null) {
             fence(open);

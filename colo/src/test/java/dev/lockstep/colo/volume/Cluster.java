@@ -77,17 +77,18 @@ final class Cluster implements AutoCloseable {
         disk(host).loseCache(_ -> false);
         nodes.put(
                 host,
-                ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(disk(host).file(), "raw"))
-                        .mode(Mode.SYNC)
-                        .state(path(host + ".state"))
-                        .export(socket(host, "guest"))
-                        .listen(socket(host, "target"))
-                        .monitor(socket(host, "monitor"))
-                        .peer(socket(other(host), "target"), socket(other(host), "monitor"))
-                        .heartbeatTimeout(TIMEOUT)
-                        .ioTimeout(TIMEOUT)
-                        .diskDecorator(disk(host)::decorate)
-                        .build()));
+                ReplicaNode.start(
+                        NodeOptions.builder("vm1", Disks.lone(disk(host).file(), "raw"))
+                                .mode(Mode.SYNC)
+                                .state(path(host + ".state"))
+                                .export(socket(host, "guest"))
+                                .listen(socket(host, "target"))
+                                .monitor(socket(host, "monitor"))
+                                .peer(socket(other(host), "target"), socket(other(host), "monitor"))
+                                .heartbeatTimeout(TIMEOUT)
+                                .ioTimeout(TIMEOUT)
+                                .diskDecorator(disk(host)::decorate)
+                                .build()));
     }
 
     void kill(String host) throws IOException {
@@ -121,8 +122,7 @@ final class Cluster implements AutoCloseable {
                 resyncEarly(node);
             }
             return nodes.values().stream().allMatch(node -> node.status().state() == State.RUNNING)
-                    && nodes.values().stream()
-                            .anyMatch(node -> node.status().role() == Role.PRIMARY);
+                    && nodes.values().stream().anyMatch(node -> node.status().role() == Role.PRIMARY);
         });
     }
 

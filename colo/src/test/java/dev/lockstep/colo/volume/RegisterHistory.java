@@ -66,7 +66,8 @@ public final class RegisterHistory {
                 if (!one.getKey().equals(other.getKey())
                         && one.getValue().isForward()
                         && one.getValue().conflictsWith(other.getValue())) {
-                    return Optional.of("block %d is not linearizable: %s conflicts with %s".formatted(block, one, other));
+                    return Optional.of(
+                            "block %d is not linearizable: %s conflicts with %s".formatted(block, one, other));
                 }
             }
         }

@@ -28,6 +28,7 @@ final class VolatileDisk {
     private final Map<Integer, ByteBuffer> flushed = new TreeMap<>();
 
     private boolean writeBackFails;
+    private boolean unreadable;
 
     VolatileDisk(Path file, int bytes) throws IOException {
         this.file = Files.write(file, new byte[bytes]);
@@ -55,6 +56,7 @@ final class VolatileDisk {
     /// Sets whether flushes and writes with FUA fail. A failed flush drops the cache.
     synchronized void setWriteBackFails(boolean fails) {
         writeBackFails = fails;
+        unreadable &= fails;
     }
 
     /// Returns the device through which a node uses the image.
@@ -74,6 +76,23 @@ final class VolatileDisk {
         @Override
         public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
             change(offset, source.remaining(), flags, () -> child.write(offset, source, WriteFlag.NONE));
+        }
+
+        /// Fails after a failed write-back, as a file does for the ranges that it may have lost.
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            synchronized (VolatileDisk.this) {
+                if (unreadable) {
+                    throw new BlockException(Kind.IO, file + ": a write-back has failed");
+                }
+                child.read(offset, target);
+            }
+        }
+
+        @Override
+        public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+            read(offset, target);
+            return true;
         }
 
         @Override
@@ -119,6 +138,7 @@ final class VolatileDisk {
             synchronized (VolatileDisk.this) {
                 try {
                     if (writeBackFails) {
+                        unreadable = true;
                         loseCache(_ -> true);
                         throw new IOException("the write-back has failed");
                     }

@@ -160,7 +160,8 @@ class VolumeFaultsTest {
 
         stateMutation = text -> text.replace("open true", "open false");
         run(Fault.SOLE_PRIMARY_LOSES_POWER, false);
-        assertEquals(Optional.of(Rule.LINEARIZABLE_AND_FLUSHED), history.violation().map(Violation::rule));
+        assertEquals(
+                Optional.of(Rule.LINEARIZABLE_AND_FLUSHED), history.violation().map(Violation::rule));
     }
 
     @Test
@@ -180,7 +181,8 @@ class VolumeFaultsTest {
         restart("a", false);
         cluster.link("c").setCut(false);
         boolean _ = writers.get(writers.size() - 2).write(0, false);
-        assertEquals(Optional.of(Rule.FORMER_OWNER_CANNOT_WRITE), history.violation().map(Violation::rule));
+        assertEquals(
+                Optional.of(Rule.FORMER_OWNER_CANNOT_WRITE), history.violation().map(Violation::rule));
     }
 
     private void prepare(Fault fault) throws Exception {
