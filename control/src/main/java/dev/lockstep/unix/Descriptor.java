@@ -28,6 +28,7 @@ public final class Descriptor implements AutoCloseable {
 
     private static final Syscall READ = Syscall.ofLong("read");
     private static final Syscall WRITE = Syscall.ofLong("write");
+    private static final Syscall WRITEV = Syscall.ofLong("writev");
     private static final Syscall POLL = Syscall.ofInt("poll");
     private static final Syscall CLOSE = Syscall.ofInt("close");
     private static final Syscall FCNTL = Syscall.ofInt("fcntl");
@@ -86,14 +87,19 @@ public final class Descriptor implements AutoCloseable {
         return use(() -> READ.call(number, target.address(), target.byteSize()));
     }
 
-    /// Writes native memory, and returns the number of bytes or the negated error number.
-    public long write(MemorySegment source) {
-        return use(() -> WRITE.call(number, source.address(), source.byteSize()));
+    /// Writes a header and native memory in one call, and returns the number of bytes or the negated error number.
+    public long write(long[] header, MemorySegment body) {
+        try (Arena arena = Arena.ofConfined()) {
+            MemorySegment first = arena.allocateFrom(JAVA_LONG, header);
+            MemorySegment vectors =
+                    arena.allocateFrom(JAVA_LONG, first.address(), first.byteSize(), body.address(), body.byteSize());
+            return use(() -> WRITEV.call(number, vectors.address(), 2));
+        }
     }
 
     /// Makes an eventfd readable.
     public void signal() {
-        long _ = write(ONE);
+        long _ = use(() -> WRITE.call(number, ONE.address(), Long.BYTES));
     }
 
     /// Resets an eventfd.

@@ -60,7 +60,6 @@ class OptionEffectTest extends DaemonFixture {
             "Line.cpuIndex",
             // The schema permits only one value.
             "Changing.type",
-            "Addition.type",
             // The driver reads these from the whole object.
             "Cache.direct",
             "Cache.noFlush");

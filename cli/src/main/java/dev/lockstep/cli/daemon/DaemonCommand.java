@@ -31,7 +31,7 @@ import picocli.CommandLine.Spec;
 @Command(
         name = "daemon",
         description = {
-            "Export disks over NBD and manage them through QMP, like qemu-storage-daemon.",
+            "Export disks and manage them through QMP, like qemu-storage-daemon.",
             "",
             "Options are applied from left to right. Each takes key=value,... or a JSON object. On "
                     + "the monitor command 'quit', SIGTERM, SIGINT or SIGHUP, the daemon completes the requests"
@@ -132,8 +132,9 @@ public final class DaemonCommand implements Callable<Integer> {
     @Option(
             names = "--export",
             paramLabel = "EXPORT",
-            description = "Export a node: type=nbd,id=ID,node-name=NODE[,name=NAME][,writable=on]. Must follow "
-                    + "--nbd-server.")
+            description = "Export a node: TYPE,id=ID,node-name=NODE[,writable=on]. The type nbd takes [name=NAME] and "
+                    + "must follow --nbd-server; vhost-user-blk takes addr.type=unix,addr.path=PATH[,num-queues=N]; "
+                    + "fuse takes mountpoint=FILE[,growable=on].")
     void addExport(@Nullable String text) {
         step("--export", "type", text, execute("block-export-add"));
     }

@@ -88,6 +88,23 @@ public final class ArgumentRecord<A extends Record> {
         }
     }
 
+    /// Returns the names of the arguments of a record that are not null.
+    public static List<String> given(Record arguments) {
+        List<String> names = new ArrayList<>();
+        for (RecordComponent component : arguments.getClass().getRecordComponents()) {
+            try {
+                var accessor = component.getAccessor();
+                accessor.setAccessible(true);
+                if (accessor.invoke(arguments) != null) {
+                    names.add(label(component));
+                }
+            } catch (ReflectiveOperationException e) {
+                throw new IllegalStateException("the component " + component, e);
+            }
+        }
+        return names;
+    }
+
     private static boolean isBase(RecordComponent component) {
         return component.isAnnotationPresent(Base.class);
     }

@@ -9,10 +9,14 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.control.bitmap.BitmapName;
 import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.ArgumentRecord;
+import dev.lockstep.control.command.Base;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.lookup.ExportTable;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
+import dev.lockstep.export.Endpoint;
+import dev.lockstep.export.fuse.FuseServer;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.Export;
@@ -23,11 +27,13 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/// The commands for NBD exports and their server.
+/// The commands for exports and the NBD server.
 ///
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
@@ -37,6 +43,7 @@ public final class ExportCommands {
 
     private final Names names;
     private final Graph graph;
+    private final NodeCommands nodes;
     private final UserObjects objects;
     private final ExportTable table;
     private final ExportServer server;
@@ -46,7 +53,13 @@ public final class ExportCommands {
 
     /// The export types.
     enum ExportType {
-        NBD
+        NBD,
+        VHOST_USER_BLK,
+        FUSE;
+
+        String label() {
+            return name().toLowerCase(Locale.ROOT).replace('_', '-');
+        }
     }
 
     /// How removing an export treats its clients.
@@ -70,25 +83,32 @@ public final class ExportCommands {
             @Argument(value = "Whether every write is flushed before it is acknowledged.", otherwise = "false")
             boolean writethrough,
 
-            @Argument("The NBD export name. Default: the node name.") @Nullable
-            String name,
-
-            @Argument("A description for clients that list the exports.") @Nullable
-            String description,
-
-            @Argument("Dirty bitmaps to offer as metadata contexts. Each is looked up in the node and its "
-                    + "backing chain, or in the node given with it.")
-            @Nullable
-            List<BitmapName> bitmaps,
-
-            @Argument(value = "Whether to offer the `qemu:allocation-depth` metadata context.", otherwise = "false")
-            boolean allocationDepth,
+            @Base NbdArguments nbd,
+            @Base VhostUserArguments vhostUser,
+            @Base FuseArguments fuse,
 
             @Argument("An iothread object. It does not affect which threads do the work.") @Nullable
             String iothread,
 
             @Argument(value = "Whether users that require a different iothread are rejected.", otherwise = "false")
             boolean fixedIothread) {}
+
+    /// The arguments of `block-export-add` for NBD.
+    record NbdArguments(
+            @Argument("For `nbd`: the export name. Default: the node name.") @Nullable
+            String name,
+
+            @Argument("For `nbd`: a description for clients that list the exports.") @Nullable
+            String description,
+
+            @Argument("For `nbd`: dirty bitmaps to offer as metadata contexts. Each is looked up in the node and its "
+                    + "backing chain, or in the node given with it.")
+            @Nullable
+            List<BitmapName> bitmaps,
+
+            @Argument("For `nbd`: whether to offer the `qemu:allocation-depth` metadata context. Default: false.")
+            @Nullable
+            Boolean allocationDepth) {}
 
     /// Arguments of `block-export-del`.
     record Removal(
@@ -125,6 +145,8 @@ public final class ExportCommands {
             RemoveMode mode) {}
 
     public ExportCommands(Names names, NodeCommands nodes, UserObjects objects, ExportServer server) {
+        this.nodes = nodes;
+
         this.names = names;
         this.graph = names.graph();
         this.table = names.exports();
@@ -136,7 +158,7 @@ public final class ExportCommands {
         return List.of(
                 Command.action(
                         "nbd-server-stop",
-                        "Removes all exports, disconnects their clients and stops the NBD server.",
+                        "Removes all NBD exports, disconnects their clients and stops the NBD server.",
                         Command.Nothing.class,
                         _ -> server.stop()),
                 Command.action(
@@ -151,7 +173,8 @@ public final class ExportCommands {
                         asked -> table.remove(asked.name(), asked.mode() == RemoveMode.HARD)),
                 Command.action(
                         "block-export-add",
-                        "Exports a node over NBD. The NBD server must be running.",
+                        "Exports a node over NBD, for which the NBD server must be running, as a vhost-user-blk device, "
+                                + "or as a file through FUSE.",
                         Addition.class,
                         this::add),
                 Command.action(
@@ -177,7 +200,7 @@ public final class ExportCommands {
         }
     }
 
-    private void add(NbdAddition asked) throws IOException {
+    private void add(NbdAddition asked) throws IOException, InterruptedException {
         String name = asked.name() == null ? asked.device() : asked.name();
         add(new Addition(
                 ExportType.NBD,
@@ -185,16 +208,22 @@ public final class ExportCommands {
                 names.device(asked.device()).name(),
                 asked.writable(),
                 false,
-                name,
-                asked.description(),
-                asked.bitmap() == null ? List.of() : List.of(new BitmapName(null, asked.bitmap())),
-                false,
+                new NbdArguments(
+                        name,
+                        asked.description(),
+                        asked.bitmap() == null ? List.of() : List.of(new BitmapName(null, asked.bitmap())),
+                        false),
+                new VhostUserArguments(null, null, null),
+                new FuseArguments(null, null, null),
                 null,
                 false));
         devices.put(name, asked.device());
     }
 
-    private void add(Addition asked) throws IOException {
+    private void add(Addition asked) throws IOException, InterruptedException {
+        requireAbsentUnless(ExportType.NBD, asked.type(), asked.nbd());
+        requireAbsentUnless(ExportType.VHOST_USER_BLK, asked.type(), asked.vhostUser());
+        requireAbsentUnless(ExportType.FUSE, asked.type(), asked.fuse());
         Node node = names.node(null, names.nodeNameOf(asked.nodeName()));
         if (asked.writable() && node.device().capabilities().readOnly()) {
             throw new QmpException("Block node is read-only");
@@ -202,16 +231,61 @@ public final class ExportCommands {
         if (asked.iothread() != null && !objects.has(asked.iothread())) {
             throw new QmpException("iothread \"%s\" not found".formatted(asked.iothread()));
         }
-        server.checkFree(asked.id(), name(asked));
+        if (asked.type() == ExportType.NBD) {
+            server.checkFree(asked.id(), name(asked));
+        }
+        table.checkFree(asked.id());
         Gate edge = graph.connect(
                 node,
                 "export '%s'".formatted(asked.id()),
                 Access.shared(!asked.writable()).servedBy(asked.fixedIothread() ? asked.iothread() : null));
+        boolean added = false;
+        try {
+            if (asked.type() == ExportType.NBD) {
+                addNbd(asked, node, edge);
+            } else {
+                addLocal(asked, edge);
+            }
+            devices.remove(asked.id());
+            added = true;
+        } finally {
+            if (!added) {
+                graph.disconnect(edge);
+            }
+        }
+    }
+
+    /// Rejects the arguments of another export type.
+    private static void requireAbsentUnless(ExportType owner, ExportType type, Record arguments) throws QmpException {
+        List<String> given = ArgumentRecord.given(arguments);
+        if (owner != type && !given.isEmpty()) {
+            throw new QmpException(
+                    "Parameter '%s' is unexpected: it applies to type=%s".formatted(given.getFirst(), owner.label()));
+        }
+    }
+
+    private void addLocal(Addition asked, Gate edge) throws IOException, InterruptedException {
+        Export export = export(asked, edge);
+        ExportTable.Entry entry = new ExportTable.Entry(asked.id(), asked.type().label(), edge, export);
+        Endpoint endpoint = asked.type() == ExportType.FUSE
+                ? FuseServer.mount(
+                        export, new NodeSpace(graph, nodes, edge), asked.fuse().options(), () -> table.end(entry))
+                : asked.vhostUser()
+                        .listen(() -> new NodeSession(graph, edge, export, asked.writethrough()), server::descriptor);
+        try {
+            table.add(entry, endpoint, List.of());
+        } catch (QmpException e) {
+            endpoint.close();
+            throw e;
+        }
+    }
+
+    private void addNbd(Addition asked, Node node, Gate edge) throws IOException {
         List<DirtyBitmap> used = new ArrayList<>();
         boolean added = false;
         try {
             Export export = export(asked, edge);
-            for (BitmapName name : asked.bitmaps() == null ? List.<BitmapName>of() : asked.bitmaps()) {
+            for (BitmapName name : Objects.requireNonNullElse(asked.nbd().bitmaps(), List.<BitmapName>of())) {
                 DirtyBitmap bitmap = bitmap(node, name);
                 if (!asked.writable()
                         && bitmap.isEnabled()
@@ -225,18 +299,16 @@ public final class ExportCommands {
                 export = export.withContext(MetaContext.dirtyBitmap(name.name(), MarkedBytes.of(bitmap)));
             }
             server.add(new ExportTable.Entry(asked.id(), ExportTable.NBD, edge, export), used);
-            devices.remove(asked.id());
             added = true;
         } finally {
             if (!added) {
                 used.forEach(DirtyBitmap::release);
-                graph.disconnect(edge);
             }
         }
     }
 
     private static String name(Addition asked) {
-        return asked.name() == null ? asked.nodeName() : asked.name();
+        return Objects.requireNonNullElse(asked.nbd().name(), asked.nodeName());
     }
 
     private DirtyBitmap bitmap(Node exported, BitmapName name) throws IOException {
@@ -251,10 +323,12 @@ public final class ExportCommands {
     }
 
     private static Export export(Addition asked, Gate edge) {
-        String description = asked.description() == null ? "" : asked.description();
+        String description = Objects.requireNonNullElse(asked.nbd().description(), "");
         Gate root = asked.writethrough() ? new Gate(new WriteThroughDevice(edge)) : edge;
         Export export = new Export(name(asked), description, root);
-        return asked.allocationDepth() ? export.withContext(MetaContext.allocationDepth(root)) : export;
+        return Boolean.TRUE.equals(asked.nbd().allocationDepth())
+                ? export.withContext(MetaContext.allocationDepth(root))
+                : export;
     }
 
     private ArrayNode exports() {

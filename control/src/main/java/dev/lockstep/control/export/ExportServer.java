@@ -60,6 +60,11 @@ public final class ExportServer implements Exports {
         return table.entries(ExportTable.NBD);
     }
 
+    /// Returns the descriptor of a `getfd` name, which the caller then owns, or -1.
+    int descriptor(String name) {
+        return named.applyAsInt(name);
+    }
+
     /// Returns whether the running server uses an object.
     public boolean mentions(String object) {
         return usedObjects.contains(object);

@@ -1,4 +1,4 @@
-/// The commands for NBD exports.
+/// The commands for exports of all types, and the daemon's NBD server.
 @NullMarked
 package dev.lockstep.control.export;
 

@@ -137,7 +137,8 @@ public record NodeReport(
         return file == null ? of : holder(file);
     }
 
-    private long allocatedBytes(Node of) {
+    /// Returns the space that a node's file takes in bytes, or -1 if that is unknown.
+    public long allocatedBytes(Node of) {
         BlockDevice device = of.bare();
         if (device instanceof FileDevice file) {
             return file.allocatedBytes();

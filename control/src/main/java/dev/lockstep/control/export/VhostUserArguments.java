@@ -1,0 +1,71 @@
+package dev.lockstep.control.export;
+
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.export.vhost.DeviceOptions;
+import dev.lockstep.export.vhost.DiskSession;
+import dev.lockstep.export.vhost.VhostUserServer;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.Objects;
+import java.util.function.ToIntFunction;
+import org.jspecify.annotations.Nullable;
+
+/// The arguments of `block-export-add` for vhost-user-blk.
+record VhostUserArguments(
+        @Argument("For `vhost-user-blk`, which requires it: the socket to listen on.") @Nullable
+        UnixAddress addr,
+
+        @Argument("For `vhost-user-blk`: the logical block size in bytes. Default: 512.") @Nullable
+        Long logicalBlockSize,
+
+        @Argument("For `vhost-user-blk`: the most queues that a client may use, up to 256. Default: 1.") @Nullable
+        Long numQueues) {
+    /// The serial number of qemu-storage-daemon's exports, from which guests derive device names.
+    private static final String SERIAL = "vhost_user_blk";
+
+    /// The address types.
+    enum UnixAddressType {
+        UNIX,
+        FD
+    }
+
+    /// The address of a Unix socket.
+    record UnixAddress(
+            @Argument("The address type.") UnixAddressType type,
+
+            @Argument("For `unix`: the socket path.") @Nullable
+            String path,
+
+            @Argument("For `fd`: a listening Unix socket, by descriptor number or getfd name.") @Nullable
+            String str) {}
+
+    /// Starts the export's server.
+    ///
+    /// @param named returns the descriptor of a `getfd` name, or -1
+    VhostUserServer listen(DiskSession.Source disk, ToIntFunction<String> named) throws IOException {
+        if (addr == null) {
+            throw new QmpException("Parameter 'addr' is missing");
+        }
+        DeviceOptions options = new DeviceOptions(
+                SERIAL,
+                Objects.requireNonNullElse(logicalBlockSize, (long) DeviceOptions.SECTOR_BYTES),
+                Objects.requireNonNullElse(numQueues, 1L));
+        boolean unix = addr.type() == UnixAddressType.UNIX;
+        String place = unix ? addr.path() : addr.str();
+        if (place == null) {
+            throw new QmpException("Parameter 'addr.%s' is missing".formatted(unix ? "path" : "str"));
+        }
+        if ((unix ? addr.str() : addr.path()) != null) {
+            throw new QmpException("Parameter 'addr.%s' is unexpected".formatted(unix ? "str" : "path"));
+        }
+        if (unix) {
+            return VhostUserServer.listen(Path.of(place), disk, options);
+        }
+        int descriptor = named.applyAsInt(place);
+        if (descriptor < 0 && !place.matches("[0-9]{1,9}")) {
+            throw new QmpException("File descriptor named '%s' has not been found".formatted(place));
+        }
+        return VhostUserServer.adopt(descriptor < 0 ? Integer.parseInt(place) : descriptor, disk, options);
+    }
+}

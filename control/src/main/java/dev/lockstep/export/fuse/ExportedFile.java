@@ -1,0 +1,267 @@
+package dev.lockstep.export.fuse;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.posix.Libc;
+import dev.lockstep.export.RequestFailures;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.RequestStatistics;
+import dev.lockstep.nbd.RequestStatistics.Operation;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.util.concurrent.Semaphore;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// A disk with the behaviour of a regular file. Thread-safe.
+final class ExportedFile {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
+
+    private static final int SECTOR_BYTES = 512;
+
+    /// The most that a file writes without blocking.
+    private static final int WRITE_NOW_BYTES = 256 << 10;
+
+    private static final int KEEP_SIZE = 1;
+    private static final int PUNCH_HOLE = 2;
+    private static final int ZERO_RANGE = 16;
+
+    private static final int PERMISSIONS = 07777;
+    private static final int OWNER_READ = 0400;
+    private static final int OWNER_WRITE = 0200;
+    private static final int ANY_WRITE = 0222;
+    private static final int GROUP_AND_OTHERS = 0077;
+
+    /// The attributes that `chmod` and `chown` change. They last as long as the export.
+    record Access(int mode, int user, int group) {}
+
+    @FunctionalInterface
+    private interface Request {
+        void run() throws BlockException;
+    }
+
+    private final Gate disk;
+    private final RequestStatistics statistics;
+    private final DiskSpace space;
+    private final boolean writable;
+    private final boolean growable;
+    private final boolean allowsOthers;
+
+    /// Lets one request at a time change the size, so that a late one cannot shrink the disk.
+    private final Semaphore resizing = new Semaphore(1);
+
+    private volatile Access access;
+
+    ExportedFile(Export export, DiskSpace space, boolean growable, boolean allowsOthers) {
+        disk = export.root();
+        statistics = export.statistics();
+        writable = !export.readOnly();
+        this.space = space;
+        this.growable = growable;
+        this.allowsOthers = allowsOthers;
+        access = new Access(OWNER_READ | (writable ? OWNER_WRITE : 0), Libc.call("getuid"), Libc.call("getgid"));
+    }
+
+    long size() {
+        return disk.size();
+    }
+
+    long allocatedBytes() {
+        long bytes = space.allocatedBytes();
+        return bytes < 0 ? size() : bytes;
+    }
+
+    int preferredBlockBytes() {
+        return disk.capabilities().preferredBlockSize();
+    }
+
+    boolean isGrowable() {
+        return growable;
+    }
+
+    Access access() {
+        return access;
+    }
+
+    /// Changes the mode and the owner. It refuses to show a permission that the export does not grant.
+    void setAccess(Access next) throws FuseError {
+        boolean givenAway = next.user != access.user || next.group != access.group;
+        if (!allowsOthers && (givenAway || (next.mode & GROUP_AND_OTHERS) != 0)) {
+            throw new FuseError(FuseError.EPERM);
+        }
+        if (!writable && (next.mode & ANY_WRITE) != 0) {
+            throw new FuseError(FuseError.EROFS);
+        }
+        access = new Access(next.mode & PERMISSIONS, next.user, next.group);
+    }
+
+    /// Fails on a read-only export. The mode alone does not stop root.
+    void checkWritable() throws FuseError {
+        if (!writable) {
+            throw new FuseError(FuseError.EACCES);
+        }
+    }
+
+    /// Returns how many bytes of a range lie within the file.
+    int clip(long offset, int length) {
+        return Math.clamp(size() - offset, 0, length);
+    }
+
+    /// Reads a range within the file if that is possible without blocking.
+    boolean readNow(long offset, ByteBuffer target) {
+        long begin = System.nanoTime();
+        int length = target.remaining();
+        try {
+            if (!disk.readNow(offset, target)) {
+                return false;
+            }
+        } catch (BlockException _) {
+            // The blocking path reports the error.
+            return false;
+        }
+        statistics.done(Operation.READ, 1, length, System.nanoTime() - begin);
+        return true;
+    }
+
+    void read(long offset, ByteBuffer target) throws BlockException {
+        count(Operation.READ, offset, target.remaining(), () -> disk.read(offset, target));
+    }
+
+    /// Writes if that is possible without blocking. Otherwise a part may have been written. The position stays.
+    boolean writeNow(long offset, ByteBuffer source) {
+        long begin = System.nanoTime();
+        int length = source.remaining();
+        if (clip(offset, length) < length) {
+            return false;
+        }
+        try {
+            for (int done = 0; done < length; done += WRITE_NOW_BYTES) {
+                ByteBuffer part = source.slice(source.position() + done, Math.min(WRITE_NOW_BYTES, length - done));
+                if (!disk.writeNow(offset + done, part)) {
+                    return false;
+                }
+            }
+        } catch (BlockException _) {
+            // The blocking path reports the error.
+            return false;
+        }
+        statistics.done(Operation.WRITE, 1, length, System.nanoTime() - begin);
+        return true;
+    }
+
+    /// Writes, and returns the number of bytes, which is smaller at the end of a file that is not growable.
+    int write(long offset, ByteBuffer source, boolean durable) throws IOException {
+        if (growable) {
+            growTo(offset + source.remaining());
+        }
+        int length = clip(offset, source.remaining());
+        if (length == 0) {
+            statistics.refused(Operation.WRITE);
+            throw new FuseError(FuseError.EIO);
+        }
+        ByteBuffer part = source.slice(source.position(), length);
+        count(
+                Operation.WRITE,
+                offset,
+                length,
+                () -> disk.write(offset, part, durable ? WriteFlag.DURABLE : WriteFlag.NONE));
+        return length;
+    }
+
+    void flush() throws BlockException {
+        count(Operation.FLUSH, 0, 0, disk::flush);
+    }
+
+    void truncate(long bytes) throws IOException {
+        checkWritable();
+        resizing.acquireUninterruptibly();
+        try {
+            if (bytes != size()) {
+                resize(bytes);
+            }
+        } finally {
+            resizing.release();
+        }
+    }
+
+    private void growTo(long bytes) throws IOException {
+        if (bytes <= size()) {
+            return;
+        }
+        resizing.acquireUninterruptibly();
+        try {
+            if (bytes > size()) {
+                resize(bytes);
+            }
+        } finally {
+            resizing.release();
+        }
+    }
+
+    /// Rounds the size up if the image format holds only whole sectors.
+    private void resize(long bytes) throws IOException {
+        try {
+            space.resize(bytes);
+        } catch (IOException e) {
+            if (FuseError.numberOf(e) != FuseError.EINVAL || bytes % SECTOR_BYTES == 0) {
+                LOG.warn("cannot resize {} to {} bytes: {}", disk.description(), bytes, e.getMessage());
+                throw e;
+            }
+            resize(Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES);
+        }
+    }
+
+    /// Implements `fallocate`. Like `truncate`, it may grow a file that is not growable.
+    void allocate(int mode, long offset, long length) throws IOException {
+        int action = mode & ~KEEP_SIZE;
+        boolean keepsSize = (mode & KEEP_SIZE) != 0;
+        if ((action != 0 && action != PUNCH_HOLE && action != ZERO_RANGE)
+                || (mode == KEEP_SIZE && offset + length > size())) {
+            throw new FuseError(FuseError.EOPNOTSUPP);
+        }
+        if (!keepsSize) {
+            growTo(offset + length);
+        }
+        long bytes = Math.min(length, size() - offset);
+        if (bytes <= 0) {
+            return;
+        }
+        switch (action) {
+            // A discard would not do, because the hole must read as zeroes.
+            case PUNCH_HOLE -> count(Operation.UNMAP, offset, bytes, () -> disk.zero(offset, bytes, WriteFlag.UNMAP));
+            case ZERO_RANGE -> count(Operation.WRITE, offset, bytes, () -> disk.zero(offset, bytes, WriteFlag.NONE));
+            default -> space.allocate(offset, bytes);
+        }
+    }
+
+    /// Implements `SEEK_DATA` and `SEEK_HOLE`. Every range that is known to read as zeroes is a hole.
+    long seek(long offset, boolean data) throws IOException {
+        long end = size();
+        long at = offset;
+        while (at >= 0 && at < end) {
+            for (Extent extent : disk.extents(at, end - at)) {
+                if ((extent.kind() == Extent.Kind.DATA) == data) {
+                    return at;
+                }
+                at = extent.end();
+            }
+        }
+        if (data || offset < 0 || offset >= end) {
+            throw new FuseError(FuseError.ENXIO);
+        }
+        return end;
+    }
+
+    private void count(Operation operation, long offset, long length, Request request) throws BlockException {
+        long begin = System.nanoTime();
+        try {
+            request.run();
+        } catch (BlockException e) {
+            RequestFailures.record(statistics, operation, offset, length, System.nanoTime() - begin, e);
+            throw e;
+        }
+        statistics.done(operation, 1, length, System.nanoTime() - begin);
+    }
+}

@@ -1,0 +1,322 @@
+package dev.lockstep.export.vhost;
+
+import static dev.lockstep.export.vhost.DeviceOptions.SECTOR_BYTES;
+import static java.lang.foreign.ValueLayout.JAVA_INT_UNALIGNED;
+import static java.lang.foreign.ValueLayout.JAVA_LONG_UNALIGNED;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.export.RequestFailures;
+import dev.lockstep.export.TransferBuffers;
+import dev.lockstep.export.vhost.DiskSession.Lease;
+import dev.lockstep.export.vhost.SplitRing.Chain;
+import dev.lockstep.nbd.RequestStatistics;
+import dev.lockstep.nbd.RequestStatistics.Operation;
+import java.lang.foreign.MemorySegment;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
+import java.util.EnumSet;
+import java.util.Objects;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/// One virtio-blk request. The queue's thread calls [#advance] until the request is complete; in between, a virtual
+/// thread calls [#runBlockingStep]. Data moves in steps of at most 1 MiB, so a request may have any size.
+final class BlockRequest {
+    private static final int HEADER_BYTES = 16;
+
+    /// The size of `struct virtio_blk_discard_write_zeroes`.
+    private static final int RANGE_BYTES = 16;
+
+    private static final int SERIAL_BYTES = 20;
+
+    private static final int T_IN = 0;
+    private static final int T_OUT = 1;
+    private static final int T_FLUSH = 4;
+    private static final int T_GET_ID = 8;
+    private static final int T_DISCARD = 11;
+    private static final int T_WRITE_ZEROES = 13;
+    private static final int F_UNMAP = 1;
+
+    private static final byte PENDING = -1;
+    private static final byte S_OK = 0;
+    private static final byte S_IOERR = 1;
+    private static final byte S_UNSUPP = 2;
+
+    /// A smaller read is copied to guest memory, which costs no more than examining the graph.
+    private static final int UNCOPIED_BYTES_MIN = 16 << 10;
+
+    /// What the requests of a queue share.
+    ///
+    /// @param writeThrough whether the guest cannot flush, so that each write must be durable
+    /// @param scratch the buffer for requests that run on the queue's thread
+    record Context(GuestDisk disk, DeviceOptions options, boolean writeThrough, ByteBuffer scratch) {}
+
+    private final Context context;
+    private final Chain chain;
+    private final long beginNanos = System.nanoTime();
+
+    private final int type;
+    private long offset;
+    private long length;
+    private boolean mayUnmap;
+    private byte status = PENDING;
+
+    /// The number of bytes that the guest receives before the status.
+    private long replyBytes;
+
+    /// The lease of the current attempt; null while the request waits for one.
+    private @Nullable Lease lease;
+
+    /// The number of bytes that the current attempt has transferred.
+    private long done;
+
+    /// Whether the current attempt has finished its last step.
+    private boolean executed;
+
+    /// The data of the blocking step.
+    private @Nullable ByteBuffer buffer;
+
+    private @Nullable BlockException failure;
+
+    /// Fails unless a chain has space for the header and the status.
+    static void checkFraming(Chain chain) throws ProtocolViolation {
+        if (chain.readable().size() < HEADER_BYTES || chain.writable().size() < 1) {
+            throw new ProtocolViolation("a request lacks its header or its status byte");
+        }
+    }
+
+    /// Parses a request, and answers it if it does not reach the disk.
+    BlockRequest(Context context, Chain chain) throws ProtocolViolation {
+        this.context = context;
+        this.chain = chain;
+        MemorySegment header = MemorySegment.ofArray(new byte[HEADER_BYTES]);
+        chain.readable().read(0, header);
+        type = header.get(JAVA_INT_UNALIGNED, 0);
+        long sector = header.get(JAVA_LONG_UNALIGNED, 8);
+        switch (type) {
+            case T_IN -> setRange(sector, chain.writable().size() - 1);
+            case T_OUT -> setRange(sector, chain.readable().size() - HEADER_BYTES);
+            case T_DISCARD, T_WRITE_ZEROES -> parseRange();
+            case T_FLUSH -> {}
+            case T_GET_ID -> answerSerial();
+            default -> status = S_UNSUPP;
+        }
+    }
+
+    private void parseRange() throws ProtocolViolation {
+        if (chain.readable().size() != HEADER_BYTES + RANGE_BYTES) {
+            refuse(S_UNSUPP);
+            return;
+        }
+        MemorySegment range = MemorySegment.ofArray(new byte[RANGE_BYTES]);
+        chain.readable().read(HEADER_BYTES, range);
+        long sectors = Integer.toUnsignedLong(range.get(JAVA_INT_UNALIGNED, 8));
+        int flags = range.get(JAVA_INT_UNALIGNED, 12);
+        mayUnmap = flags == F_UNMAP && type == T_WRITE_ZEROES;
+        if (flags != 0 && !mayUnmap) {
+            refuse(S_UNSUPP);
+        } else if (sectors > DeviceOptions.RANGE_SECTORS_MAX) {
+            refuse(S_IOERR);
+        } else {
+            setRange(range.get(JAVA_LONG_UNALIGNED, 0), sectors * SECTOR_BYTES);
+        }
+    }
+
+    private void setRange(long sector, long bytes) {
+        long diskBytes = context.disk.export().root().size();
+        offset = sector * SECTOR_BYTES;
+        length = bytes;
+        if (sector < 0
+                || sector > diskBytes / SECTOR_BYTES
+                || bytes > diskBytes - offset
+                || ((offset | bytes) & (context.options.blockBytes() - 1)) != 0) {
+            refuse(S_IOERR);
+        } else if (bytes == 0) {
+            status = S_OK;
+        }
+    }
+
+    private void refuse(byte error) {
+        status = error;
+        statistics().refused(operation());
+    }
+
+    private void answerSerial() throws ProtocolViolation {
+        replyBytes = Math.min(SERIAL_BYTES, chain.writable().size() - 1);
+        byte[] serial = Arrays.copyOf(context.options.serial().getBytes(StandardCharsets.UTF_8), (int) replyBytes);
+        chain.writable().write(0, MemorySegment.ofArray(serial));
+        status = S_OK;
+    }
+
+    /// Returns the number of bytes that the request covers.
+    long length() {
+        return length;
+    }
+
+    /// Returns the memory that the blocking step holds, in bytes.
+    int heldBytes() {
+        return buffer == null ? 0 : buffer.capacity();
+    }
+
+    /// Continues as far as possible without blocking.
+    ///
+    /// @return true if the request is complete; false if [#runBlockingStep] must follow
+    boolean advance() throws ProtocolViolation {
+        while (status == PENDING) {
+            Lease current = context.disk.leaseNow();
+            if (lease != null && !lease.equals(current)) {
+                restart();
+            } else if (failure != null) {
+                RequestFailures.record(
+                        statistics(), operation(), offset, length, System.nanoTime() - beginNanos, failure);
+                status = S_IOERR;
+            } else if (current == null) {
+                return false;
+            } else if (executed) {
+                acknowledge(current);
+            } else {
+                lease = current;
+                if ((type != T_IN && type != T_OUT) || !transfer(current)) {
+                    return false;
+                }
+            }
+        }
+        return true;
+    }
+
+    private void restart() {
+        releaseBuffer();
+        lease = null;
+        failure = null;
+        done = 0;
+        executed = false;
+    }
+
+    private void acknowledge(Lease current) {
+        boolean needsFlush = (type == T_OUT || type == T_WRITE_ZEROES) && !context.writeThrough;
+        if (needsFlush && !context.disk.recordWrite(current)) {
+            restart();
+            return;
+        }
+        statistics().done(operation(), 1, length, System.nanoTime() - beginNanos);
+        replyBytes = type == T_IN ? length : 0;
+        status = S_OK;
+    }
+
+    /// Takes the result of a blocking step, or transfers the next part. Returns false if that part must block.
+    private boolean transfer(Lease current) throws ProtocolViolation {
+        int bytes;
+        if (buffer != null) {
+            bytes = buffer.limit();
+            if (type == T_IN) {
+                chain.writable().write(done, MemorySegment.ofBuffer(buffer.rewind()));
+            }
+            releaseBuffer();
+        } else {
+            bytes = (int) Math.min(length - done, context.scratch.capacity());
+            if (!transferNow(current, bytes)) {
+                buffer = TransferBuffers.take((int) Math.min(length - done, TransferBuffers.BYTES_MAX));
+                if (type == T_OUT) {
+                    chain.readable().read(HEADER_BYTES + done, MemorySegment.ofBuffer(buffer));
+                }
+                return false;
+            }
+        }
+        done += bytes;
+        executed = done == length;
+        return true;
+    }
+
+    private boolean transferNow(Lease current, int bytes) throws ProtocolViolation {
+        ByteBuffer scratch = context.scratch.clear().limit(bytes);
+        MemorySegment copy = MemorySegment.ofBuffer(scratch);
+        try {
+            if (type == T_OUT) {
+                if (context.writeThrough) {
+                    return false;
+                }
+                chain.readable().read(HEADER_BYTES + done, copy);
+                return current.gate().writeNow(offset + done, scratch);
+            }
+            MemorySegment target = bytes >= UNCOPIED_BYTES_MIN && current.isPlainFile()
+                    ? chain.writable().contiguous(done, bytes)
+                    : null;
+            if (!current.gate().readNow(offset + done, target == null ? scratch : target.asByteBuffer())) {
+                return false;
+            }
+            if (target == null) {
+                chain.writable().write(done, copy);
+            } else {
+                chain.writable().markDirty(done, target);
+            }
+            return true;
+        } catch (BlockException e) {
+            failure = e;
+            return true;
+        }
+    }
+
+    /// Runs the step that [#advance] could not. Does not touch the guest's buffers.
+    void runBlockingStep() {
+        try {
+            if (lease == null) {
+                Lease _ = context.disk.awaitLease();
+            } else {
+                execute(lease);
+            }
+        } catch (BlockException e) {
+            failure = e;
+        } catch (RuntimeException | Error e) {
+            failure = new BlockException(BlockException.Kind.IO, "a vhost-user-blk request failed: " + e, e);
+        }
+    }
+
+    private void execute(Lease current) throws BlockException {
+        Gate gate = current.gate();
+        Set<WriteFlag> flags = EnumSet.noneOf(WriteFlag.class);
+        if (context.writeThrough) {
+            flags.add(WriteFlag.FUA);
+        }
+        if (mayUnmap) {
+            flags.add(WriteFlag.MAY_UNMAP);
+        }
+        switch (type) {
+            case T_IN -> gate.read(offset + done, Objects.requireNonNull(buffer));
+            case T_OUT -> gate.write(offset + done, Objects.requireNonNull(buffer), flags);
+            case T_WRITE_ZEROES -> gate.zero(offset, length, flags);
+            case T_DISCARD -> gate.discard(offset, length);
+            default -> context.disk.flush(current);
+        }
+        executed = buffer == null;
+    }
+
+    /// Writes the status of a complete request, and passes the request back to the guest.
+    void publish(SplitRing ring) throws ProtocolViolation {
+        releaseBuffer();
+        chain.writable().write(chain.writable().size() - 1, MemorySegment.ofArray(new byte[] {status}));
+        ring.complete(chain.head(), replyBytes + 1);
+    }
+
+    private void releaseBuffer() {
+        if (buffer != null) {
+            TransferBuffers.giveBack(buffer);
+            buffer = null;
+        }
+    }
+
+    private RequestStatistics statistics() {
+        return context.disk.export().statistics();
+    }
+
+    private Operation operation() {
+        return switch (type) {
+            case T_IN -> Operation.READ;
+            case T_DISCARD -> Operation.UNMAP;
+            case T_FLUSH -> Operation.FLUSH;
+            default -> Operation.WRITE;
+        };
+    }
+}

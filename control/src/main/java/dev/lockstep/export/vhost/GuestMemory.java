@@ -1,0 +1,138 @@
+package dev.lockstep.export.vhost;
+
+import static java.lang.foreign.ValueLayout.JAVA_INT;
+
+import dev.lockstep.unix.Descriptor;
+import java.io.IOException;
+import java.lang.foreign.MemorySegment;
+import java.lang.invoke.VarHandle;
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// The memory regions of a guest, and the dirty log of its live migration. It is changed only while all queues are
+/// paused.
+final class GuestMemory implements AutoCloseable {
+    static final int REGIONS_MAX = 509;
+
+    /// One bit of the dirty log stands for 4 KiB.
+    private static final int LOG_PAGE_SHIFT = 12;
+
+    private static final VarHandle LOG_WORD = JAVA_INT.varHandle();
+
+    /// @param guestAddress the guest-physical address, which descriptors use
+    /// @param frontEndAddress the address in the front end's process, which `SET_VRING_ADDR` uses
+    private record Region(long guestAddress, long frontEndAddress, SharedMemory memory) {}
+
+    private final List<Region> regions = new ArrayList<>();
+    private @Nullable SharedMemory log;
+    private boolean logging;
+
+    /// Maps the region that a message describes at its position.
+    void add(ByteBuffer description, Descriptor file) throws IOException {
+        long guestAddress = description.getLong();
+        long bytes = description.getLong();
+        long frontEndAddress = description.getLong();
+        SharedMemory memory = SharedMemory.map(file, description.getLong(), bytes);
+        regions.add(new Region(guestAddress, frontEndAddress, memory));
+        long mapped = regions.stream()
+                .mapToLong(region -> region.memory.mapping().byteSize())
+                .sum();
+        if (regions.size() > REGIONS_MAX || mapped > SharedMemory.BYTES_MAX) {
+            regions.removeLast().memory.close();
+            throw new ProtocolViolation("the memory exceeds %d regions or 16 TiB".formatted(REGIONS_MAX));
+        }
+    }
+
+    /// Unmaps the region that a message describes at its position.
+    void remove(ByteBuffer description) throws ProtocolViolation {
+        long guestAddress = description.getLong();
+        long bytes = description.getLong();
+        Region found = regions.stream()
+                .filter(region -> region.guestAddress == guestAddress
+                        && region.memory.bytes().byteSize() == bytes)
+                .findFirst()
+                .orElseThrow(() -> new ProtocolViolation("no memory region is at 0x%x".formatted(guestAddress)));
+        regions.remove(found);
+        found.memory.close();
+    }
+
+    void removeAll() {
+        regions.forEach(region -> region.memory.close());
+        regions.clear();
+    }
+
+    /// Returns the start of a range of guest-physical addresses, up to the end of its region.
+    MemorySegment prefix(long address, long bytes) throws ProtocolViolation {
+        for (Region region : regions) {
+            MemorySegment all = region.memory.bytes();
+            long offset = address - region.guestAddress;
+            if (offset >= 0 && offset < all.byteSize()) {
+                return all.asSlice(offset, Math.min(bytes, all.byteSize() - offset));
+            }
+        }
+        throw new ProtocolViolation("address 0x%x is outside the guest's memory".formatted(address));
+    }
+
+    /// Returns a part of a ring, which must lie within one region.
+    MemorySegment ring(long frontEndAddress, long bytes, int alignment) throws ProtocolViolation {
+        for (Region region : regions) {
+            MemorySegment all = region.memory.bytes();
+            long offset = frontEndAddress - region.frontEndAddress;
+            if (offset >= 0 && offset <= all.byteSize() - bytes && (all.address() + offset) % alignment == 0) {
+                return all.asSlice(offset, bytes);
+            }
+        }
+        throw new ProtocolViolation(
+                "the ring at 0x%x is misaligned or outside the guest's memory".formatted(frontEndAddress));
+    }
+
+    /// Replaces the dirty log.
+    void setLog(Descriptor file, long offset, long bytes) throws IOException {
+        if ((offset | bytes) % Integer.BYTES != 0) {
+            throw new ProtocolViolation("the dirty log is misaligned");
+        }
+        SharedMemory next = SharedMemory.map(file, offset, bytes);
+        closeLog();
+        log = next;
+    }
+
+    void setLogging(boolean enabled) {
+        logging = enabled;
+    }
+
+    /// Returns whether a migration is running and the front end has yet to send the dirty log.
+    boolean awaitsLog() {
+        return logging && log == null;
+    }
+
+    /// Records a completed write to guest memory, if a migration is running.
+    void markDirty(long address, long bytes) throws ProtocolViolation {
+        if (!logging || log == null) {
+            return;
+        }
+        long first = address >>> LOG_PAGE_SHIFT;
+        long last = (address + bytes - 1) >>> LOG_PAGE_SHIFT;
+        if (last < first || last / Byte.SIZE >= log.bytes().byteSize()) {
+            throw new ProtocolViolation("address 0x%x is outside the dirty log".formatted(address));
+        }
+        for (long page = first; page <= last; page++) {
+            int _ = (int) LOG_WORD.getAndBitwiseOr(
+                    log.bytes(), page / Integer.SIZE * Integer.BYTES, 1 << (int) (page % Integer.SIZE));
+        }
+    }
+
+    private void closeLog() {
+        if (log != null) {
+            log.close();
+            log = null;
+        }
+    }
+
+    @Override
+    public void close() {
+        removeAll();
+        closeLog();
+    }
+}

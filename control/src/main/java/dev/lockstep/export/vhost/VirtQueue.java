@@ -1,0 +1,185 @@
+package dev.lockstep.export.vhost;
+
+import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.unix.Descriptor;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The settings of one queue, and its thread while it runs. The connection's thread changes them after [#pause].
+final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
+
+    /// What the queues of a connection share.
+    interface Device {
+        /// Returns the export's name for messages.
+        String name();
+
+        GuestMemory memory();
+
+        @Nullable
+        InflightArea inflight();
+
+        /// Returns whether the front end has negotiated a virtio feature.
+        boolean has(long feature);
+
+        /// Returns the memory that blocked requests hold, in bytes.
+        AtomicLong heldBytes();
+
+        BlockRequest.Context context(ByteBuffer scratch);
+
+        /// Returns whether the connection has ended. Thread-safe.
+        boolean isAbandoned();
+    }
+
+    private final Device device;
+    private final int index;
+
+    private int size;
+    private int base;
+    private boolean enabled;
+    private SplitRing.@Nullable Addresses addresses;
+    private @Nullable Descriptor kick;
+    private @Nullable Descriptor call;
+    private @Nullable Descriptor error;
+    private @Nullable ByteBuffer scratch;
+    private @Nullable QueueWorker worker;
+
+    /// Whether a fault has been logged. A guest could otherwise fill the log.
+    private boolean warned;
+
+    VirtQueue(Device device, int index) {
+        this.device = device;
+        this.index = index;
+    }
+
+    void setSize(int entries) throws ProtocolViolation {
+        if (Integer.bitCount(entries) != 1 || entries < 0 || entries > SplitRing.SIZE_MAX) {
+            throw new ProtocolViolation("a ring cannot have %d entries".formatted(entries));
+        }
+        size = entries;
+    }
+
+    void setBase(int next) {
+        base = next;
+    }
+
+    void setEnabled(boolean serves) {
+        enabled = serves;
+    }
+
+    void setAddresses(SplitRing.Addresses next) {
+        addresses = next;
+    }
+
+    /// Sets the eventfd for the guest's notifications, which starts the queue. Null stops it.
+    void setKick(@Nullable Descriptor next) {
+        release(kick);
+        kick = next;
+        if (next != null) {
+            next.setBlocking(false);
+        }
+    }
+
+    /// Sets the eventfd for interrupts, or null if the front end polls.
+    void setCall(@Nullable Descriptor next) {
+        release(call);
+        call = next;
+    }
+
+    void setError(@Nullable Descriptor next) {
+        release(error);
+        error = next;
+    }
+
+    /// Stops a paused queue, and returns the index of its next request.
+    int stop() {
+        setKick(null);
+        return base;
+    }
+
+    /// Completes the requests in flight, and takes no further ones until [#resume].
+    void pause() {
+        if (worker != null) {
+            base = worker.stop();
+            worker = null;
+        }
+    }
+
+    /// Starts the thread if the queue is fully set up. A malformed ring is examined again.
+    ///
+    /// @return whether the thread was started
+    boolean resume() {
+        if (worker != null
+                || kick == null
+                || addresses == null
+                || size == 0
+                || (!enabled && device.has(FrontEnd.F_PROTOCOL_FEATURES))
+                || device.memory().awaitsLog()) {
+            return false;
+        }
+        if (scratch == null) {
+            scratch = CopyBuffers.take();
+        }
+        try {
+            InflightArea inflight = device.inflight();
+            SplitRing ring = new SplitRing(
+                    device.memory(),
+                    addresses,
+                    size,
+                    base,
+                    device.has(FrontEnd.F_EVENT_INDEX),
+                    inflight == null ? null : inflight.queue(index));
+            worker = new QueueWorker(
+                    "vhost-queue-" + index, this, ring, device.context(scratch), kick, device.heldBytes());
+            return true;
+        } catch (IOException e) {
+            reportFault(String.valueOf(e.getMessage()));
+            return false;
+        }
+    }
+
+    @Override
+    public void interrupt() {
+        if (call != null) {
+            call.signal();
+        }
+    }
+
+    @Override
+    public void reportFault(String reason) {
+        if (!warned) {
+            LOG.warn("{}: queue {} has stopped until the guest resets the device: {}", device.name(), index, reason);
+            warned = true;
+        }
+        if (error != null) {
+            error.signal();
+        }
+    }
+
+    @Override
+    public boolean isAbandoned() {
+        return device.isAbandoned();
+    }
+
+    private static void release(@Nullable Descriptor descriptor) {
+        if (descriptor != null) {
+            descriptor.close();
+        }
+    }
+
+    @Override
+    public void close() {
+        pause();
+        setKick(null);
+        setCall(null);
+        setError(null);
+        if (scratch != null) {
+            CopyBuffers.giveBack(scratch);
+            scratch = null;
+        }
+    }
+}

@@ -1,0 +1,128 @@
+package dev.lockstep.control;
+
+import static dev.lockstep.export.vhost.TestFrontEnd.IOERR;
+import static dev.lockstep.export.vhost.TestFrontEnd.OK;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.export.vhost.TestFrontEnd;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.parallel.ResourceLock;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/// Tests the commands for vhost-user-blk exports.
+@ResourceLock(TestFrontEnd.SHARED_MEMORY)
+final class VhostUserExportTest extends DaemonFixture {
+    private static final String ADDRESS = "'addr': {'type': 'unix', 'path': '@v.sock'}";
+
+    private static String arguments(String type, String more) {
+        return "{'type': '%s', 'id': 'e', 'node-name': 'disk', %s}".formatted(type, more);
+    }
+
+    private Path serve(String more) throws Exception {
+        run("block-export-add", arguments("vhost-user-blk", ADDRESS + more));
+        return directory.resolve("v.sock");
+    }
+
+    @Test
+    void an_export_is_independent_of_the_nbd_server_and_is_removed_like_any_other() throws Exception {
+        addFile("disk", SIZE);
+        Path socket = serve(", 'writable': true");
+        run("nbd-server-stop", "{}");
+        try (TestFrontEnd guest = new TestFrontEnd()) {
+            guest.connect(socket);
+            assertEquals(OK, guest.write(4096, 7));
+            assertEquals(7, Files.readAllBytes(directory.resolve("disk"))[4096]);
+            JsonNode listed = run("query-block-exports", "{}").get(0);
+            assertEquals("vhost-user-blk", listed.get("type").asText());
+            assertEquals(
+                    4096, run("query-blockstats", "{}").at("/0/stats/wr_bytes").asLong());
+
+            assertRejected("still in use", "block-export-del", "{'id': 'e'}");
+            run("block-export-del", "{'id': 'e', 'mode': 'hard'}");
+            await().atMost(Duration.ofMinutes(1))
+                    .until(() -> daemon.events().toString().contains("BLOCK_EXPORT_DELETED"));
+        }
+        assertFalse(Files.exists(socket));
+        run("blockdev-del", "{'node-name': 'disk'}");
+    }
+
+    @Test
+    void a_resize_is_announced() throws Exception {
+        addFile("disk", SIZE);
+        try (TestFrontEnd guest = new TestFrontEnd()) {
+            guest.connect(serve(", 'writable': true"));
+            // The size may have changed while a front end that has not asked for it was disconnected.
+            guest.awaitConfigChange();
+            assertEquals(SIZE, guest.capacity());
+            run("block_resize", "{'node-name': 'disk', 'size': %d}".formatted(2 * SIZE));
+            guest.awaitConfigChange();
+            assertEquals(2 * SIZE, guest.capacity());
+            assertEquals(OK, guest.write(SIZE, 1));
+        }
+    }
+
+    @Test
+    void a_read_only_export_fails_writes_and_the_block_size_is_enforced() throws Exception {
+        addFile("disk", SIZE);
+        try (TestFrontEnd guest = new TestFrontEnd()) {
+            guest.connect(serve(", 'logical-block-size': 4096"));
+            assertEquals(IOERR, guest.write(0, 1));
+            assertEquals(0, guest.read(0));
+            assertEquals(-1, guest.read(512));
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"file, false, false", "qcow2, false, true", "qcow2, true, false"})
+    void unflushed_writes_count_as_lost_after_a_kill_only_if_the_process_buffered_them(
+            String driver, boolean writethrough, boolean lost) throws Exception {
+        if (driver.equals("file")) {
+            addFile("disk", SIZE);
+        } else {
+            addImage("disk", driver, SIZE, "");
+        }
+        Path socket = serve(", 'writable': true, 'writethrough': " + writethrough);
+        try (TestFrontEnd guest = new TestFrontEnd()) {
+            guest.connect(socket);
+            assertEquals(OK, guest.write(0, 1));
+            // A connection that ends in order flushes.
+            guest.connect(socket);
+            assertEquals(OK, guest.write(0, 2));
+            guest.restoreInflightArea(guest.saveInflightArea());
+            guest.connect(socket);
+            assertEquals(lost ? IOERR : OK, guest.flush());
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', quoteCharacter = '"', textBlock = """
+        vhost-user-blk | 'writable': true                          | Parameter 'addr' is missing
+        vhost-user-blk | 'addr': {'type': 'unix'}                  | Parameter 'addr.path' is missing
+        vhost-user-blk | 'addr': {'type': 'fd', 'str': 'x'}        | named 'x' has not been found
+        vhost-user-blk | 'addr': {'type': 'fd', 'str': '999999'}   | not a Unix socket
+        vhost-user-blk | 'addr': {'type': 'unix', 'path': '@a/b'}  | No such file or directory
+        vhost-user-blk | 'addr': {'type': 'unix', 'path': '@disk'} | a file with that name exists
+        vhost-user-blk | ADDRESS, 'num-queues': 0                  | must be greater than 0
+        vhost-user-blk | ADDRESS, 'logical-block-size': 1000       | must be a power of 2
+        vhost-user-blk | ADDRESS, 'name': 'n'                      | Parameter 'name' is unexpected
+        vhost-user-blk | ADDRESS, 'growable': true                 | Parameter 'growable' is unexpected
+        nbd            | 'num-queues': 2                           | Parameter 'num-queues' is unexpected
+        fuse           | 'growable': true                          | Parameter 'mountpoint' is missing
+        fuse           | 'mountpoint': '@none'                     | No such file or directory
+        fuse           | 'mountpoint': '@'                         | is not a regular file
+        """)
+    void invalid_arguments_are_rejected_and_leave_nothing_behind(String type, String more, String reason)
+            throws Exception {
+        addFile("disk", SIZE);
+        assertRejected(reason, "block-export-add", arguments(type, more.replace("ADDRESS", ADDRESS)));
+        run("blockdev-del", "{'node-name': 'disk'}");
+        assertFalse(Files.exists(directory.resolve("v.sock")));
+    }
+}

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.export.vhost;
+
+import org.jspecify.annotations.NullMarked;
