@@ -392,7 +392,8 @@ public final class LinkProtocol {
             value.put("mode", label(details.mode().mode()))
                     .put("mode-source", label(details.mode().source()))
                     .put("heartbeat-timeout-ms", details.heartbeatTimeoutNanos() / MILLI)
-                    .put("wants-role", details.wantsRole());
+                    .put("wants-role", details.wantsRole())
+                    .put("up-to-date", details.upToDate());
             details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
         });
         return value;
@@ -418,7 +419,9 @@ public final class LinkProtocol {
                         constant(Mode.class, known, "mode"), constant(ModeChoice.Source.class, known, "mode-source")),
                 TimeUnit.MILLISECONDS.toNanos(integer(known, "heartbeat-timeout-ms")),
                 LinkJson.ownership(known.get("owner")),
-                bool(known, "wants-role")));
+                bool(known, "wants-role"),
+                // Release 6276c36c reports this only as a part of wants-role.
+                known.path("up-to-date").asBoolean(bool(known, "wants-role"))));
     }
 
     private static ObjectNode encode(Message.Join join) {

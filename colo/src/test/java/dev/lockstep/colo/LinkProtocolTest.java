@@ -111,6 +111,7 @@ class LinkProtocolTest {
                                 new ModeChoice(Mode.SYNC, ModeChoice.Source.EXPLICIT),
                                 2_000_000_000L,
                                 Optional.of(new Ownership(3, B)),
+                                true,
                                 true))));
         check(new Message.TakeOver(A, 4, true), new Message.Acknowledged());
         check(new Message.SetOwner(A, new Ownership(7, B)), new Message.Acknowledged());

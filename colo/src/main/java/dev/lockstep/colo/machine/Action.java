@@ -36,6 +36,10 @@ public sealed interface Action {
     /// goes to both.
     record Attach(long ticket, Nonce session) implements Action {}
 
+    /// Long, primary: copies the out-of-sync blocks from the attached secondary to the local disk, and flushes. The
+    /// guest is held.
+    record CopyBack(long ticket) implements Action {}
+
     /// Long: commits the buffers to the disk after a failover to the checkpoint, while the guest is served.
     record Commit(long ticket) implements Action {}
 

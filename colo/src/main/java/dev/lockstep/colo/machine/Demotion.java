@@ -13,6 +13,7 @@ final class Demotion {
     /// Handles the end of a demotion or of a handover, and returns whether the event was one.
     static boolean handle(Transition t, Event event) {
         if (t.peer.handover.isPresent() && Machine.ends(t.peer.handover.get().call(), event)) {
+            t.peer.takeOverRefused |= event instanceof Event.Refused;
             handedOver(t, t.peer.handover.get().requester(), Machine.failure(event));
             return true;
         }

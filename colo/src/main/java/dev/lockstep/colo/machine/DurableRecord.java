@@ -79,7 +79,9 @@ public record DurableRecord(Standing standing, Identity identity, boolean open, 
         }
         return sets.stream()
                 .filter(set -> same.isEmpty() && name.apply(set).epoch() <= epoch())
-                .filter(set -> identity.ancestors().contains(name.apply(set).generation()))
+                // Many interrupted resyncs push the generation of the buffers out of the ancestors.
+                .filter(set -> identity.ancestors().size() == Identity.ANCESTORS_MAX
+                        || identity.ancestors().contains(name.apply(set).generation()))
                 .max(Comparator.comparingLong(set -> name.apply(set).epoch()));
     }
 

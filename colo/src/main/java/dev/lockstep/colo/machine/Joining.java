@@ -22,7 +22,12 @@ final class Joining {
         t.peer.outdateNotice = Optional.empty();
         Plan plan = new Plan(purpose, requester, sync, force, t.random());
         t.node.operation = new Operation.Joining(
-                Stage.QUERYING, t.send(Message.Query.BEFORE_JOIN), plan, Optional.empty(), Optional.empty());
+                Stage.QUERYING,
+                t.send(Message.Query.BEFORE_JOIN),
+                plan,
+                Optional.empty(),
+                Optional.empty(),
+                /* copiesBack= */ false);
     }
 
     /// Advances a join, and returns whether the event belonged to it.
@@ -65,8 +70,13 @@ final class Joining {
                 : nextIdentity(t, decision, plan.sync(), known);
         Message.Join join = new Message.Join(plan.session(), known.incarnation(), t.node.record, sync, force, identity);
         Optional<Nonce> lastSynced = t.peer.lastSynced.filter(_ -> !plan.force() && differsOnlyInBitmap(t, known));
+        boolean copiesBack = (plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME)
+                && sync == SyncMode.FULL
+                && lastSynced.isPresent()
+                && CrashRecovery.copiesBack(t, known);
         t.peer.confirmedNanos = t.nanos;
-        t.node.operation = new Operation.Joining(Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced);
+        t.node.operation =
+                new Operation.Joining(Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced, copiesBack);
     }
 
     /// Whether a primary that reconnects automatically may also resynchronise after its own crash. A disk
@@ -212,7 +222,11 @@ final class Joining {
     private static void advance(Transition t, Operation.Joining operation) {
         boolean full = operation.join().orElseThrow().sync() == SyncMode.FULL;
         switch (operation.stage()) {
-            case ATTACHING -> {
+            case ATTACHING, COPYING_BACK -> {
+                if (operation.stage() == Stage.ATTACHING && operation.copiesBack()) {
+                    t.node.operation = operation.at(Stage.COPYING_BACK, t.start(Action.CopyBack::new));
+                    return;
+                }
                 long ticket = full
                         ? storeResync(t, record(t, operation, Standing.ALONE))
                         : t.storeInSync(record(t, operation, Standing.PAIRED));

@@ -49,9 +49,15 @@ public sealed interface Message {
 
     /// The part of [Known] that releases with modes add.
     ///
-    /// @param wantsRole whether the secondary is up to date and has clients, so that a primary that has
-    ///     crashed should hand over to it
-    record Details(ModeChoice mode, long heartbeatTimeoutNanos, Optional<Ownership> owner, boolean wantsRole) {}
+    /// @param wantsRole whether the secondary can serve the clients of a primary that has crashed, which should
+    ///     therefore hand over to it
+    /// @param upToDate whether the secondary's disk has every write that was acknowledged in its last session
+    record Details(
+            ModeChoice mode,
+            long heartbeatTimeoutNanos,
+            Optional<Ownership> owner,
+            boolean wantsRole,
+            boolean upToDate) {}
 
     /// Begins a session, answered by [Joined].
     ///

@@ -25,12 +25,14 @@ sealed interface Operation {
     ///
     /// @param join the request, once it has been sent
     /// @param lastSynced the value of [PeerState#lastSynced] if the secondary accepts
+    /// @param copiesBack whether the secondary has writes that this node must fetch first; see [CrashRecovery]
     record Joining(
             Joining.Stage stage,
             long ticket,
             Joining.Plan plan,
             Optional<Message.Join> join,
-            Optional<Nonce> lastSynced)
+            Optional<Nonce> lastSynced,
+            boolean copiesBack)
             implements Operation {
         /// What a join is for.
         record Plan(Purpose purpose, Requester requester, SyncMode sync, boolean force, Nonce session) {}
@@ -41,8 +43,7 @@ sealed interface Operation {
             START,
             /// A degraded primary resynchronises its peer. It stays degraded on failure.
             RESYNC,
-            /// A node that was stopped cleanly as the primary resumes. It becomes the primary when the peer
-            /// accepts.
+            /// A node that was last the primary resumes. It becomes the primary when the peer accepts.
             RESUME,
             /// The node has taken over in a switchover. It continues alone on failure.
             TAKEOVER,
@@ -62,6 +63,8 @@ sealed interface Operation {
             JOINING,
             /// Opens the remote child.
             ATTACHING,
+            /// Copies back what this node has lost in a crash.
+            COPYING_BACK,
             /// Stores the outcome.
             STORING,
             /// Stores that the secondary may have joined, because its reply was lost.
@@ -74,7 +77,7 @@ sealed interface Operation {
         }
 
         Joining at(Joining.Stage next, long nextTicket) {
-            return new Joining(next, nextTicket, plan, join, lastSynced);
+            return new Joining(next, nextTicket, plan, join, lastSynced, copiesBack);
         }
     }
 

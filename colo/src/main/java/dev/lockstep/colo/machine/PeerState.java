@@ -69,6 +69,9 @@ final class PeerState implements Cloneable {
 
     Optional<Handover> handover = Optional.empty();
 
+    /// Secondary: whether the peer has rejected a handover since the last role change.
+    boolean takeOverRefused;
+
     /// Whether both disks are known to have writes that the other lacks.
     boolean splitBrain;
 

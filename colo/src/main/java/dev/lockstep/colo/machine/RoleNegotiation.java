@@ -77,15 +77,8 @@ final class RoleNegotiation {
     private static void decide(Transition t, Message.Known known) {
         DurableRecord ours = t.record();
         t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
-        boolean followed = known.record()
-                .filter(theirs -> theirs.standing() == Standing.FOLLOWING)
-                .filter(theirs ->
-                        theirs.identity().generation().equals(ours.identity().generation()))
-                .isPresent();
-        boolean peerHasClients =
-                known.details().filter(Message.Details::wantsRole).isPresent();
         boolean unfit = ours.standing() == Standing.STALE || t.node.diskFailure.isPresent();
-        if (followed && (unfit || (peerHasClients && ours.open() && ours.isShared()))) {
+        if ((unfit && CrashRecovery.isFollowedBy(t, known)) || CrashRecovery.handsOver(t, known)) {
             Demotion.requestTakeOver(t, Requester.SELF, Message.TakeOver.from(ours));
             return;
         }
@@ -96,13 +89,19 @@ final class RoleNegotiation {
             t.report("this disk is at an older checkpoint than the peer's, so it does not become the primary again;"
                     + " run `lockstep colo failover` on the peer");
         } else if (StartDecision.isPrimaryAgain(ours, known.record())) {
-            resume(t, known.record().orElseThrow());
+            resume(t, known);
         }
     }
 
-    private static void resume(Transition t, DurableRecord theirs) {
-        if (JoinDecision.resumes(t.record(), theirs) && !t.peer.resumeFailed) {
+    private static void resume(Transition t, Message.Known known) {
+        DurableRecord theirs = known.record().orElseThrow();
+        // A peer that is one epoch ahead would be two ahead if this node crashed during the join.
+        if (JoinDecision.resumes(t.record(), theirs)
+                && theirs.epoch() <= t.record().epoch()
+                && !t.peer.resumeFailed) {
             Joining.begin(t, Operation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED);
+        } else if (CrashRecovery.copiesBack(t, known) && !CrashRecovery.hasGivenUpJoining(t, known)) {
+            Joining.begin(t, Operation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.FULL);
         } else if (theirs.standing() == Standing.INCONSISTENT) {
             Promotion.resumeRole(t);
         } else {

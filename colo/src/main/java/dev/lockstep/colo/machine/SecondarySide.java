@@ -152,10 +152,10 @@ final class SecondarySide {
 
     private static Message.Known known(Transition t) {
         ReplicaState node = t.node;
-        boolean wantsRole = (node.standby == Standby.READY || (node.hasClients && node.forwardsClients()))
-                && Promotion.dataObstacle(node, FailoverTo.LATEST).isEmpty();
-        Message.Details details =
-                new Message.Details(t.settings.mode(), t.settings.heartbeatTimeoutNanos(), node.owner, wantsRole);
+        boolean upToDate = Promotion.dataObstacle(node, FailoverTo.LATEST).isEmpty();
+        boolean wantsRole = upToDate && (node.standby == Standby.READY || node.forwardsClients());
+        Message.Details details = new Message.Details(
+                t.settings.mode(), t.settings.heartbeatTimeoutNanos(), node.owner, wantsRole, upToDate);
         return new Message.Known(
                 node.record,
                 node.incarnation,

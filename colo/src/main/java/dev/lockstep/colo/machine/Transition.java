@@ -148,6 +148,7 @@ final class Transition {
         peer.outdateNotice = Optional.empty();
         peer.probe = PeerState.Attempt.waiting(nanos - Timing.PROBE_NANOS);
         peer.resumeFailed = false;
+        peer.takeOverRefused = false;
         act(new Action.RoleChanged(role, cause, reason));
     }
 

@@ -184,6 +184,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
                 want(session);
                 inBackground(ticket, () -> attach(ticket, session));
             }
+            case Action.CopyBack(long ticket) -> inBackground(ticket, () -> copyBack(ticket));
             case Action.ShutGuest() -> shutGuest();
             case Action.OpenGuest() -> openGuest();
             case Action.FailRemote(String reason) -> losePeer(reason).ifPresent(this::release);
@@ -266,6 +267,24 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         PairDevice.FlushOutcome outcome = pair.flushNow();
         pauses.flushed();
         endFlush(ticket, outcome);
+    }
+
+    private void copyBack(long ticket) throws BlockException {
+        Attachment source;
+        lock.lock();
+        try {
+            source = attached;
+        } finally {
+            lock.unlock();
+        }
+        // Without an attachment the session has ended, and nothing waits for the ticket.
+        if (source != null) {
+            LOG.info(
+                    "this disk may lack acknowledged writes after a crash; copying up to {} bytes back from the secondary",
+                    pair.lacking().bytes());
+            pair.resyncIo(source.replica()).copyBack();
+            endFlush(ticket, pair.flushNow());
+        }
     }
 
     private void endFlush(long ticket, PairDevice.FlushOutcome outcome) {

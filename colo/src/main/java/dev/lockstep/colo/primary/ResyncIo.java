@@ -16,6 +16,9 @@ import java.util.List;
 
 /// Copies and compares ranges of the local disk and one peer's. The guest's writes to a range wait meanwhile.
 final class ResyncIo {
+    /// How many clusters [#copyBack] compares at a time: 1 MiB.
+    private static final int COPY_BACK_CLUSTERS = 16;
+
     private final Gate local;
     private final OutOfSyncTracker lacking;
     private final RangeLock ranges;
@@ -63,6 +66,28 @@ final class ResyncIo {
     void copy(long offset, ByteBuffer buffer) throws BlockException {
         try (var _ = ranges.shared(offset, buffer.remaining())) {
             copyHeld(offset, buffer);
+        }
+    }
+
+    /// Copies the out-of-sync clusters that differ from the peer to the local disk. The guest is held, and the clusters
+    /// stay out of sync.
+    void copyBack() throws BlockException {
+        ClusterBitmap marked = lacking.all();
+        ByteBuffer ours = CopyBuffers.allocate(COPY_BACK_CLUSTERS * OutOfSyncTracker.CLUSTER_BYTES);
+        ByteBuffer theirs = CopyBuffers.allocate(ours.capacity());
+        long first = marked.nextSet(0);
+        while (first < marked.size()) {
+            long end = Math.min(marked.nextClear(first), first + COPY_BACK_CLUSTERS);
+            long offset = first * OutOfSyncTracker.CLUSTER_BYTES;
+            int length = (int) (Math.min(local.size(), end * OutOfSyncTracker.CLUSTER_BYTES) - offset);
+            if (!areBothZeroes(offset, length)) {
+                local.read(offset, ours.clear().limit(length));
+                replica.gate.read(offset, theirs.clear().limit(length));
+                if (!ours.flip().equals(theirs.flip())) {
+                    local.write(offset, theirs, WriteFlag.NONE);
+                }
+            }
+            first = marked.nextSet(end);
         }
     }
 

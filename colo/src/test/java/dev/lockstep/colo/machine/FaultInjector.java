@@ -1,9 +1,10 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.SimulatedDrive.Condition;
 import java.util.Optional;
 
 /// Injects crashes, disk failures, network partitions and I/O errors into a simulation.
-record FaultInjector(World world, SimulatedRuntime runtime, Settings settings) {
+record FaultInjector(World world, SimulatedRuntime runtime) {
     void crash(Host host) {
         if (host.isUp()) {
             if (!host.pending.isEmpty() && host.up().operation instanceof Operation.Swapping) {
@@ -20,9 +21,7 @@ record FaultInjector(World world, SimulatedRuntime runtime, Settings settings) {
         world.trace(() -> "the disk of " + host.name + " fails");
         world.hadDiskFailure = true;
         host.diskFailed = true;
-        boolean hasSuccessor = host.is(Role.PRIMARY)
-                && host.up().state() == State.RUNNING
-                && RolePolicy.of(settings).handsOver(settings);
+        boolean hasSuccessor = host.up().hasSuccessor();
         runtime.step(host, new Event.DiskFailed("a fault", world.chance(30)));
         if (hasSuccessor && host.isUp()) {
             Invariants.require(
@@ -30,6 +29,16 @@ record FaultInjector(World world, SimulatedRuntime runtime, Settings settings) {
                     "a primary whose disk fails gives up its role");
             world.hit(Probe.HANDED_OVER_AFTER_A_DISK_FAILURE);
         }
+    }
+
+    void breakDrive(Host host) {
+        // The rules for clients and for a virtual machine do not allow for the loss of unflushed writes.
+        boolean mayLoseWrites = !world.clients.areActive() && !world.supervised;
+        world.drive(host)
+                .become(
+                        mayLoseWrites && world.chance(50)
+                                ? Condition.FAILING
+                                : world.chance(50) ? Condition.HUNG : Condition.FULL);
     }
 
     void toggleLink() {

@@ -46,6 +46,10 @@ final class Host {
     // Persistent state: the disk and the state file.
     final int[] disk = new int[BLOCKS];
     final int[] synced = new int[BLOCKS];
+
+    /// The blocks whose write-back has failed, and that the page cache still shows.
+    final boolean[] unwritten = new boolean[BLOCKS];
+
     final int[] hidden = filled();
     final int[] active = filled();
 
@@ -59,7 +63,7 @@ final class Host {
     Optional<DurableRecord> durablyStored = Optional.empty();
     boolean asPrimary;
 
-    /// Whether the last role change was a failover that an operator ordered.
+    /// Whether an operator has promoted this node since it last joined a session as the secondary.
     boolean promotedByOperator;
 
     /// The generation in which the peer was last in sync. The write-intent bitmap is relative to it.
@@ -248,7 +252,31 @@ final class Host {
     }
 
     void flush() {
-        System.arraycopy(disk, 0, synced, 0, BLOCKS);
+        System.arraycopy(contents(), 0, synced, 0, BLOCKS);
+    }
+
+    /// Returns what the drive holds after a flush.
+    int[] contents() {
+        int[] contents = new int[BLOCKS];
+        Arrays.setAll(contents, block -> unwritten[block] ? synced[block] : disk[block]);
+        return contents;
+    }
+
+    /// Writes a block to the page cache.
+    void put(int block, int value) {
+        disk[block] = value;
+        unwritten[block] = false;
+    }
+
+    /// Replaces a block in the page cache by what the drive holds.
+    void revert(int block) {
+        // A primary's guest loses its unflushed writes, even while other blocks are still being committed.
+        boolean isPrimary = stored.isPresent() && stored.get().role() == Role.PRIMARY;
+        if (isPrimary && active[block] == NOTHING && hidden[block] == NOTHING && expected[block] == disk[block]) {
+            expected[block] = synced[block];
+        }
+        put(block, synced[block]);
+        acknowledgedValues[block] = Math.min(acknowledgedValues[block], disk[block]);
     }
 
     boolean isBusy(int block) {
@@ -263,7 +291,7 @@ final class Host {
     /// Applies a write of this primary's guest to the local disk.
     void applyLocally(Write write) {
         boolean converging = active[write.block] != NOTHING || hidden[write.block] != NOTHING;
-        disk[write.block] = write.value;
+        put(write.block, write.value);
         expected[write.block] = write.value;
         active[write.block] = NOTHING;
         hidden[write.block] = NOTHING;
@@ -278,7 +306,7 @@ final class Host {
         if (saving && hidden[block] == NOTHING) {
             hidden[block] = disk[block];
         }
-        disk[block] = value;
+        put(block, value);
     }
 
     /// Returns the buffer usage.
@@ -295,7 +323,7 @@ final class Host {
         for (int block = 0; block < BLOCKS; block++) {
             if (active[block] != NOTHING || hidden[block] != NOTHING) {
                 markOutOfSync(block);
-                disk[block] = view(block);
+                put(block, view(block));
                 synced[block] = disk[block];
                 active[block] = NOTHING;
                 hidden[block] = NOTHING;
@@ -321,17 +349,8 @@ final class Host {
         copyAt = NOTHING;
         Arrays.fill(outOfSync, false);
         for (int block = 0; block < BLOCKS && power; block++) {
-            if (((survivingBlocks >> block) & 1) == 0) {
-                // A primary's guest loses its unflushed writes, even while other blocks are still being committed.
-                boolean isPrimary = stored.isPresent() && stored.get().role() == Role.PRIMARY;
-                if (isPrimary
-                        && active[block] == NOTHING
-                        && hidden[block] == NOTHING
-                        && expected[block] == disk[block]) {
-                    expected[block] = synced[block];
-                }
-                disk[block] = synced[block];
-                acknowledgedValues[block] = Math.min(acknowledgedValues[block], disk[block]);
+            if (((survivingBlocks >> block) & 1) == 0 || unwritten[block]) {
+                revert(block);
             }
         }
         if (power) {

@@ -12,6 +12,9 @@ import java.util.Set;
 /// Tracks the actual state of a simulation and checks the safety rules against it. The rules use a state machine's
 /// own state only to find out whether it is serving.
 final class Invariants {
+    /// The value of the last write to each block that any node has acknowledged.
+    final int[] lastAcknowledged = new int[Host.BLOCKS];
+
     private final World world;
     private final Map<Nonce, Host> writerOf = new HashMap<>();
     private final Map<String, int[]> checkpoints = new HashMap<>();
@@ -69,6 +72,7 @@ final class Invariants {
         Host writer = writerOf.putIfAbsent(generation, host);
         require(writer == null || writer == host, "a generation has one writer");
         host.acknowledgedValues[write.block] = write.value;
+        lastAcknowledged[write.block] = write.value;
         if (world.peer(host).is(Role.PRIMARY)
                 && Acknowledgement.of(world.peer(host).up()) == Acknowledgement.LOCAL_ONLY) {
             world.hit(Probe.TWO_PRIMARIES_AT_ONCE);
@@ -219,7 +223,7 @@ final class Invariants {
 
     /// Called when a node has changed its role.
     void roleChanged(Host host, ReplicaState before, Action.RoleChanged change) {
-        host.promotedByOperator = change.cause() == RoleChange.OPERATOR;
+        host.promotedByOperator |= change.cause() == RoleChange.OPERATOR;
         if (change.role() == Role.SECONDARY) {
             host.inSession = false;
             world.hit(change.cause() == RoleChange.SWITCHOVER ? Probe.SWITCHED_OVER : Probe.DEMOTED_WITHOUT_A_RESTART);
@@ -239,7 +243,7 @@ final class Invariants {
                     "an automatic failover to the latest write holds every acknowledged write");
             // Without an arbiter, an operator can force a node back into the role while its handover is on its way.
             boolean overruled =
-                    !world.arbitrated && change.cause() == RoleChange.HANDOVER && world.peer(host).promotedByOperator;
+                    !world.arbitrated && change.cause() != RoleChange.FAILOVER && world.peer(host).promotedByOperator;
             require(
                     overruled || !world.peer(host).hasUnreplicatedWrites,
                     "no node is promoted automatically while its peer has writes of its own");
@@ -268,6 +272,7 @@ final class Invariants {
         host.restartedInSession = false;
         host.hasUnreplicatedWrites = false;
         host.forced = false;
+        host.promotedByOperator = false;
     }
 
     void replied(Host host, Message.Reply reply) {
@@ -312,6 +317,9 @@ final class Invariants {
             return;
         }
         require(Arrays.equals(host.disk, peer.disk), "a pair that runs has equal disks at its checkpoint");
+        require(
+                Arrays.equals(host.contents(), peer.contents()),
+                "a pair that runs has equal drives, not only equal caches");
         System.arraycopy(host.acknowledgedValues, 0, peer.acknowledgedValues, 0, Host.BLOCKS);
         host.hasUnreplicatedWrites = false;
         peer.hasUnreplicatedWrites = false;

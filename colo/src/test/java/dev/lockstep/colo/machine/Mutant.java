@@ -154,6 +154,7 @@ enum Mutant implements Mutation {
             return false;
         }
     },
+
     DOES_NOT_LABEL_BUFFERS {
         @Override
         public Step after(ReplicaState before, Step step) {

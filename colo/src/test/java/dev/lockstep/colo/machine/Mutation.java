@@ -68,6 +68,21 @@ interface Mutation {
         return true;
     }
 
+    /// Whether a file that is opened loses the cached pages whose write-back has failed.
+    default boolean evictsPages() {
+        return true;
+    }
+
+    /// Whether local I/O has a time-out.
+    default boolean timesOutLocalIo() {
+        return true;
+    }
+
+    /// Whether a primary tests its secondary's disk before it reports the failure of its own.
+    default boolean checksSuccessor() {
+        return true;
+    }
+
     /// Whether a stored record survives a crash that follows.
     default boolean syncsStores() {
         return true;

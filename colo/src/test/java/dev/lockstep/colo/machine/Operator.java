@@ -87,7 +87,9 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
             return;
         }
         boolean primary = world.chance(75) == host.asPrimary;
-        boolean equal = Arrays.equals(host.disk, world.peer(host).disk) && world.sent.isEmpty();
+        boolean equal = Arrays.equals(host.contents(), world.peer(host).contents())
+                && Arrays.equals(host.contents(), world.peer(host).disk)
+                && world.sent.isEmpty();
         SyncMode sync = world.chance(50) ? SyncMode.FULL : SyncMode.UNSPECIFIED;
         if (equal && world.chance(20)) {
             sync = SyncMode.NONE;
@@ -97,6 +99,7 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
     }
 
     void start(Host host, Role requested, SyncMode sync, boolean force) {
+        world.drive(host).reopen();
         Optional<Identity> buffers = findBuffers(host);
         Role role = world.negotiates ? Role.SECONDARY : requested;
         Optional<DurableRecord> record = role == Role.PRIMARY
@@ -115,7 +118,7 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
         if (!(decision instanceof StartDecision.Refuse)) {
             recoverBuffers(host, buffers, role);
         }
-        host.loadBitmap(world.chance(10));
+        host.loadBitmap(!world.faultFree && world.chance(10));
         if (decision instanceof StartDecision.Refuse) {
             return;
         }

@@ -22,7 +22,7 @@ final class Scheduler {
         this.runtime = runtime;
         this.workload = new Workload(world, runtime);
         this.operator = new Operator(world, runtime, settings);
-        this.faults = new FaultInjector(world, runtime, settings);
+        this.faults = new FaultInjector(world, runtime);
     }
 
     /// Starts a pair that is running or resynchronising, which is the initial state of most histories.
@@ -63,6 +63,8 @@ final class Scheduler {
             workload.advanceWrite(anyPrimary());
         } else if (roll < 760) {
             workload.deliverWrite();
+        } else if (roll < 770) {
+            workload.flush(anyPrimary());
         } else if (roll < 790) {
             workload.secondaryGuestWrites(world.peer(anyPrimary()));
         } else if (roll < 860) {
@@ -77,8 +79,10 @@ final class Scheduler {
             operator.restart(world.a.isUp() ? world.b : world.a);
         } else if (roll < 993) {
             faults.toggleLink();
-        } else if (roll < 995) {
+        } else if (roll < 994) {
             faults.failDisk(anyHost());
+        } else if (roll < 996) {
+            faults.breakDrive(anyHost());
         } else {
             faults.failOperation(anyHost());
         }
@@ -105,7 +109,8 @@ final class Scheduler {
         return host.is(Role.PRIMARY) ? host : world.peer(host);
     }
 
-    private void progress() {
+    /// Delivers one event or completes one action.
+    void progress() {
         if (world.chance(50)) {
             if (!world.deliver()) {
                 completeAction();
@@ -136,6 +141,10 @@ final class Scheduler {
             }
             if (world.chance(20)) {
                 world.readGrant(host);
+            }
+            world.drive(host).checkTimeout();
+            if (world.chance(15)) {
+                world.drive(host).become(SimulatedDrive.Condition.WORKING);
             }
         }
     }

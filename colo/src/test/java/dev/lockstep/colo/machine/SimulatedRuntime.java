@@ -48,6 +48,7 @@ final class SimulatedRuntime {
             case Action.Flush it -> host.pending.add(it);
             case Action.Drain it -> host.pending.add(it);
             case Action.Attach it -> host.pending.add(it);
+            case Action.CopyBack it -> host.pending.add(it);
             case Action.Commit it -> host.pending.add(it);
             case Action.AskArbiter it -> {
                 Invariants.require(
@@ -129,9 +130,12 @@ final class SimulatedRuntime {
         host.guestOpen = false;
         host.pathNumber++;
         world.failWrites(host);
+        host.writes.forEach(write -> host.outOfSync[write.block] = true);
         host.writes.clear();
-        host.pending.removeIf(
-                it -> it instanceof Action.Drain || it instanceof Action.Flush || it instanceof Action.Attach);
+        host.pending.removeIf(it -> it instanceof Action.Drain
+                || it instanceof Action.Flush
+                || it instanceof Action.Attach
+                || it instanceof Action.CopyBack);
         host.pending.add(action);
     }
 
@@ -206,6 +210,9 @@ final class SimulatedRuntime {
     /// Completes one long-running action, if possible.
     void finish(Host host, int index) {
         Action action = host.pending.get(index);
+        if (hangs(host) && !(action instanceof Action.AskArbiter || action instanceof Action.Demote)) {
+            return;
+        }
         switch (action) {
             case Action.Demote(long ticket) -> {
                 host.pending.remove(index);
@@ -218,7 +225,10 @@ final class SimulatedRuntime {
             }
             case Action.TestDisk(long ticket) -> {
                 host.pending.remove(index);
-                boolean works = world.faultFree || world.chance(30);
+                if (host.is(Role.SECONDARY)) {
+                    world.drive(host).reopen();
+                }
+                boolean works = world.drive(host).works() && (world.faultFree || world.chance(30));
                 Event outcome = works
                         ? new Event.Done(ticket)
                         : new Event.Failed(ticket, Event.FailureSource.LOCAL, "still broken");
@@ -247,13 +257,19 @@ final class SimulatedRuntime {
             }
             case Action.Flush(long ticket) -> {
                 host.pending.remove(index);
-                flushBoth(host, ticket);
+                endFlush(host, ticket, flushBoth(host));
             }
             case Action.Drain(long ticket, Optional<Identity> next) -> drain(host, ticket, next, index);
             case Action.Fence(long ticket) -> {
                 host.pending.remove(index);
-                host.flush();
-                step(host, new Event.Done(ticket));
+                endFlush(
+                        host,
+                        ticket,
+                        world.drive(host).flush() ? Optional.empty() : Optional.of(Event.FailureSource.LOCAL));
+            }
+            case Action.CopyBack(long ticket) -> {
+                host.pending.remove(index);
+                copyBack(host, ticket);
             }
             case Action.Attach(long ticket, Nonce session) -> attach(host, ticket, session, index);
             case Action.AskArbiter(long ticket, Claim claim) -> {
@@ -261,7 +277,7 @@ final class SimulatedRuntime {
                 world.arbitrate(host, ticket, claim);
             }
             case Action.Commit(long ticket) -> {
-                if (!host.commitBlock()) {
+                if (world.drive(host).works() && !host.commitBlock()) {
                     host.diskFailed = false;
                     host.pending.remove(index);
                     step(host, new Event.Done(ticket));
@@ -282,39 +298,73 @@ final class SimulatedRuntime {
         }
         host.pending.remove(index);
         host.nextBuffersOf = next;
-        flushBoth(host, ticket);
+        endFlush(host, ticket, flushBoth(host));
     }
 
-    /// A remote flush needs the link. A secondary or a standalone node flushes only its own disk.
-    private void flushBoth(Host host, long ticket) {
-        host.flush();
-        boolean paired = host.up().role() == Role.PRIMARY && host.up().session().isPresent();
-        if (paired) {
-            Host peer = world.peer(host);
-            if (host.remote == null || !world.linkUp || !host.remote.equals(peer.target)) {
+    /// Whether the host's drive hangs, or the one that it replicates to.
+    boolean hangs(Host host) {
+        return world.drive(host).hangs()
+                || (host.remote != null && world.drive(world.peer(host)).hangs());
+    }
+
+    /// Flushes a node's disk, and its secondary's if it has one. Returns where that failed.
+    Optional<Event.FailureSource> flushBoth(Host host) {
+        if (!world.drive(host).flush()) {
+            return Optional.of(Event.FailureSource.LOCAL);
+        }
+        if (host.up().role() == Role.PRIMARY && host.up().session().isPresent()) {
+            if (!reachesTarget(host) || !world.drive(world.peer(host)).flush()) {
                 world.failWrites(host);
-                step(host, new Event.Failed(ticket, Event.FailureSource.REMOTE, "flush failed"));
-                return;
+                return Optional.of(Event.FailureSource.REMOTE);
             }
-            peer.flush();
-            if (host.peerInSync) {
-                Arrays.fill(host.outOfSync, false);
+            for (int block = 0; block < Host.BLOCKS && host.peerInSync; block++) {
+                host.outOfSync[block] &= host.isBusy(block);
             }
         }
-        step(host, new Event.Done(ticket));
+        return Optional.empty();
+    }
+
+    private boolean reachesTarget(Host host) {
+        return host.remote != null && world.linkUp && host.remote.equals(world.peer(host).target);
+    }
+
+    private void endFlush(Host host, long ticket, Optional<Event.FailureSource> failure) {
+        if (host.isUp()) {
+            step(
+                    host,
+                    failure.<Event>map(source -> new Event.Failed(ticket, source, "a flush failed"))
+                            .orElseGet(() -> new Event.Done(ticket)));
+        }
     }
 
     private void attach(Host host, long ticket, Nonce session, int index) {
         host.pending.remove(index);
-        if (world.linkUp && session.equals(world.peer(host).target)) {
+        if (world.linkUp
+                && session.equals(world.peer(host).target)
+                && host.up().session().equals(Optional.of(session))
+                && !world.drive(world.peer(host)).hangs()) {
             host.remote = session;
             host.peerInSync = false;
-            host.flush();
-            world.peer(host).flush();
-            step(host, new Event.Done(ticket));
+            endFlush(host, ticket, flushBoth(host));
         } else {
             step(host, new Event.Failed(ticket, Event.FailureSource.REMOTE, "cannot attach"));
         }
+    }
+
+    /// Copies the out-of-sync blocks from the secondary. The link may fail after any of them.
+    private void copyBack(Host host, long ticket) {
+        for (int block = 0; block < Host.BLOCKS; block++) {
+            if (!reachesTarget(host) || !world.drive(host).works() || (!world.faultFree && world.chance(5))) {
+                step(host, new Event.Failed(ticket, Event.FailureSource.LOCAL, "cannot copy back"));
+                return;
+            }
+            if (host.outOfSync[block]) {
+                host.put(block, world.peer(host).disk[block]);
+                host.expected[block] = host.disk[block];
+            }
+        }
+        world.hit(Probe.COPIED_BACK);
+        endFlush(host, ticket, flushBoth(host));
     }
 
     private static boolean isOrdered(Action action) {

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.SimulatedDrive.Condition;
 import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
@@ -55,6 +56,88 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
         recover();
     }
 
+    void survive(SingleFault fault) {
+        startPair();
+        world.faultFree = true;
+        Host victim = world.chance(70) ? world.a : world.b;
+        for (int move = world.random.nextInt(30); move > 0; move--) {
+            scheduler.workload.issueWrite(world.a);
+            scheduler.workload.advanceWrite(world.a);
+            scheduler.workload.deliverWrite();
+        }
+        switch (fault) {
+            case POWER_CUT -> world.crash(victim, /* power= */ true);
+            case FAILED_WRITE_BACK -> serveWith(Condition.FAILING, victim);
+            case FAILED_WRITE_BACK_ALONE -> {
+                world.linkUp = false;
+                runtime.step(world.a, new Event.LinkLost("the link is cut"));
+                world.breakConnection();
+                serveWith(Condition.FAILING, world.a);
+            }
+            case HANG -> serveWith(Condition.HUNG, victim);
+            case BOTH_FULL -> serveWith(Condition.FULL, world.a, world.b);
+            case LOST_ARBITER_REPLY -> loseArbiterReplies();
+        }
+        recover();
+        for (int block = 0; block < Host.BLOCKS && fault != SingleFault.FAILED_WRITE_BACK_ALONE; block++) {
+            Invariants.require(
+                    world.a.contents()[block] >= world.invariants.lastAcknowledged[block],
+                    "a single fault loses no acknowledged write");
+        }
+    }
+
+    void flap(int times) {
+        startPair();
+        world.faultFree = true;
+        for (int flap = 0; flap < times; flap++) {
+            world.breakConnection();
+            runtime.step(world.a, new Event.LinkLost("the link flaps"));
+            runtime.step(world.b, new Event.LinkLost("the link flaps"));
+            while (!scheduler.bothAre(State.SYNCING)) {
+                scheduler.progress();
+                if (world.envelopes.isEmpty() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
+                    scheduler.passTime();
+                }
+            }
+        }
+        world.crash(world.b, /* power= */ false);
+        restartIfDown(world.b);
+        Invariants.require(world.b.up().hasCheckpoint(), "the state from before a resync is kept");
+        recover();
+    }
+
+    /// Runs the guest on faulty drives for longer than every time-out.
+    private void serveWith(Condition condition, Host... faulty) {
+        Stream.of(faulty).forEach(host -> world.drive(host).become(condition));
+        scheduler.workload.issueWrite(world.a);
+        for (int tick = 0; tick < TICKS_MAX / 5; tick++) {
+            tick();
+            scheduler.workload.flush(world.a);
+        }
+        Invariants.require(
+                Stream.of(world.a, world.b)
+                        .anyMatch(host -> host.is(Role.PRIMARY)
+                                && host.guestOpen
+                                && !world.drive(host).hangs()),
+                "a node serves while a drive is faulty");
+    }
+
+    private void loseArbiterReplies() {
+        world.losesArbiterReplies = true;
+        if (world.chance(50)) {
+            scheduler.operator.command(world.a, new Order.Switchover());
+            tick();
+        } else {
+            // The primary is paused for longer than the heartbeat time-out, and does not notice.
+            for (int tick = 0; tick < TICKS_MAX / 20; tick++) {
+                world.advanceClock(TICK_MILLIS);
+                runtime.step(world.b, new Event.Clock());
+                runtime.finishOne(world.b);
+            }
+        }
+        world.losesArbiterReplies = false;
+    }
+
     private void startPair() {
         world.faultFree = true;
         scheduler.startPair();
@@ -84,6 +167,8 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
         world.trace(() -> "the faults end");
         world.faultFree = true;
         world.linkUp = true;
+        world.drive(world.a).become(Condition.WORKING);
+        world.drive(world.b).become(Condition.WORKING);
         for (int tick = 0, inSync = 0; inSync < 10; tick++) {
             Invariants.require(tick < TICKS_MAX, "the pair is in sync again once faults end");
             if ((tick == TICKS_MAX / 2 || tick == TICKS_MAX * 3 / 4) && world.hadDiskFailure) {
@@ -95,7 +180,8 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
                     || world.supervisor(world.b).isProtected();
             inSync = running && (guarded || !world.supervised) ? inSync + 1 : 0;
         }
-        Invariants.require(Arrays.equals(world.a.disk, world.b.disk), "the disks of a running pair are equal");
+        Invariants.require(
+                Arrays.equals(world.a.contents(), world.b.contents()), "the disks of a running pair are equal");
         Invariants.require(
                 world.wouldGrant(world.a) && world.wouldGrant(world.b),
                 "either node of a running pair can continue without the other");
@@ -133,6 +219,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
             }
             scheduler.heartbeat(host, world.peer(host));
             world.readGrant(host);
+            world.drive(host).checkTimeout();
             if (host.isUp()) {
                 runtime.step(host, new Event.Clock());
             }
@@ -146,8 +233,8 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
 
     private void restartIfDown(Host host) {
         if (!host.isUp()) {
-            scheduler.operator.start(host, Role.SECONDARY, SyncMode.UNSPECIFIED, false);
-        } else if (host.up().state() == State.FAILED) {
+            scheduler.operator.start(host, host.asPrimary ? Role.PRIMARY : Role.SECONDARY, SyncMode.UNSPECIFIED, false);
+        } else if (host.up().state() == State.FAILED || world.drive(host).needsRestart()) {
             world.crash(host, false);
         }
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.Host.Write;
+import java.util.Optional;
 
 /// Simulates guest writes and resync writes, one stage at a time.
 record Workload(World world, SimulatedRuntime runtime) {
@@ -38,7 +39,9 @@ record Workload(World world, SimulatedRuntime runtime) {
         }
         Write write = host.writes.get(world.random.nextInt(host.writes.size()));
         if (!write.local) {
-            host.applyLocally(write);
+            if (world.drive(host).acceptsWrite()) {
+                host.applyLocally(write);
+            }
             return;
         }
         if (write.copy) {
@@ -65,6 +68,15 @@ record Workload(World world, SimulatedRuntime runtime) {
         } else if (rule == Acknowledgement.HOLD) {
             boolean storing = host.up().operation instanceof Operation.Degrading;
             world.hit(storing ? Probe.WRITE_SUSPENDED_UNTIL_STALE_STORED : Probe.WRITE_SUSPENDED_WITHOUT_PEER);
+        }
+    }
+
+    /// Flushes the guest's writes.
+    void flush(Host host) {
+        if (host.is(Role.PRIMARY) && host.admitsWrites() && host.up().state() != State.FAILED && !runtime.hangs(host)) {
+            if (runtime.flushBoth(host).equals(Optional.of(Event.FailureSource.REMOTE)) && host.isUp()) {
+                world.post(host, new Event.RemoteFailed("a flush failed"));
+            }
         }
     }
 
@@ -119,7 +131,11 @@ record Workload(World world, SimulatedRuntime runtime) {
         if (host.copyAt == Host.NOTHING || host.remote == null || !host.isUp()) {
             return;
         }
-        if (world.linkUp && host.remote.equals(world.peer(host).target) && world.chance(40)) {
+        if (world.linkUp
+                && host.remote.equals(world.peer(host).target)
+                && world.drive(host).works()
+                && world.drive(world.peer(host)).works()
+                && world.chance(40)) {
             saveResyncProgress(host);
         }
         if (host.copyAt < Host.BLOCKS) {

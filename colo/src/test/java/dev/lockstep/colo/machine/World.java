@@ -40,6 +40,8 @@ final class World {
     final Clients clients = new Clients(this);
     final Host a = new Host("A");
     final Host b = new Host("B");
+    private final SimulatedDrive driveA = new SimulatedDrive(this, a);
+    private final SimulatedDrive driveB = new SimulatedDrive(this, b);
     final SimulatedSupervisor.Outside outside = new SimulatedSupervisor.Outside();
     private final SimulatedSupervisor supervisorA = new SimulatedSupervisor(this, a);
     private final SimulatedSupervisor supervisorB = new SimulatedSupervisor(this, b);
@@ -63,6 +65,9 @@ final class World {
     private Optional<Claim.Grant> granted = Optional.empty();
 
     private int revision;
+
+    /// Whether every reply of the arbiter is lost.
+    boolean losesArbiterReplies;
 
     /// A delayed claim that may still reach the arbiter, unless another is granted first.
     private @Nullable Runnable late;
@@ -165,6 +170,28 @@ final class World {
         Settings settings = settings(
                 Mode.COLO, chance(20) ? OnPeerLoss.STOP : OnPeerLoss.CONTINUE, true, 3_000, Settings.Buffers.DURABLE);
         new UnattendedPair(this, runtime, new Scheduler(this, runtime, settings)).runVirtualMachine(moves);
+    }
+
+    /// Runs a pair through one fault, until it is in sync again.
+    void survive(SingleFault fault) {
+        negotiates = fault != SingleFault.POWER_CUT || chance(70);
+        boolean forwards = negotiates && (fault != SingleFault.POWER_CUT || chance(70));
+        arbitrated = fault == SingleFault.LOST_ARBITER_REPLY
+                || (forwards && fault != SingleFault.FAILED_WRITE_BACK_ALONE && chance(50));
+        Settings settings =
+                forwards ? randomSettings(true, Mode.SYNC, Mode.CHECKPOINT) : randomSettings(true, Mode.COLO);
+        new UnattendedPair(this, runtime, new Scheduler(this, runtime, settings)).survive(fault);
+    }
+
+    /// Runs a pair with durable buffers whose link breaks whenever a resync has begun.
+    void flap(int times) {
+        negotiates = true;
+        Settings settings = settings(Mode.SYNC, OnPeerLoss.CONTINUE, true, 3_000, Settings.Buffers.DURABLE);
+        new UnattendedPair(this, runtime, new Scheduler(this, runtime, settings)).flap(times);
+    }
+
+    SimulatedDrive drive(Host host) {
+        return host == a ? driveA : driveB;
     }
 
     SimulatedSupervisor supervisor(Host host) {
@@ -328,7 +355,8 @@ final class World {
             return;
         }
         grant.run();
-        Optional<Event.FailureSource> failure = chance(10) ? Optional.of(Event.FailureSource.ARBITER) : obstacle;
+        Optional<Event.FailureSource> failure =
+                losesArbiterReplies || chance(10) ? Optional.of(Event.FailureSource.ARBITER) : obstacle;
         runtime.step(
                 host,
                 failure.<Event>map(source -> new Event.Failed(ticket, source, "not granted"))
@@ -401,7 +429,12 @@ final class World {
                 && write.from().isUp()
                 && write.from().up().incarnation.equals(write.incarnation())
                 && write.write().remote == Host.Write.Remote.PENDING;
-        if (to.isUp() && write.session().equals(to.target)) {
+        boolean admitted = to.isUp() && write.session().equals(to.target);
+        if (admitted && drive(to).hangs()) {
+            sent.add(write);
+            return;
+        }
+        if (admitted && drive(to).acceptsWrite()) {
             to.applyAsTarget(write.write().block, write.write().value);
             if (to.saving && to.bufferUse().filling() && chance(20)) {
                 post(to, new Event.Filling());

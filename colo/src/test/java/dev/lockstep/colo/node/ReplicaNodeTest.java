@@ -35,6 +35,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -50,6 +51,7 @@ import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
@@ -262,6 +264,28 @@ class ReplicaNodeTest {
         Files.move(blocked, socket);
         await().atMost(TIMEOUT).until(() -> node("a").status().error() == null);
         switchOver("a", "b");
+    }
+
+    @Slow
+    @ParameterizedTest
+    @CsvSource({"SYNC, b, a", "COLO, a, b"})
+    void a_write_that_only_the_secondary_has_after_a_crash_of_the_primary_is_kept(
+            Mode mode, String primary, String secondary) throws Exception {
+        UnaryOperator<NodeOptions.Builder> options =
+                it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new SecondaryOptions.Buffers.Ram());
+        startPair(options);
+        try (RemoteDevice client = open("a")) {
+            write(client, 7);
+            crash("a");
+        }
+        // The unflushed write is lost, as in a power cut.
+        FileTime modified = Files.getLastModifiedTime(disk("a"));
+        Files.setLastModifiedTime(Files.write(disk("a"), new byte[SIZE]), modified);
+
+        start("a", options);
+        awaitPair(primary, secondary);
+        assertEquals(7, Files.readAllBytes(disk("a"))[0]);
+        assertEqualDisks();
     }
 
     private void startPair(UnaryOperator<NodeOptions.Builder> options) throws Exception {

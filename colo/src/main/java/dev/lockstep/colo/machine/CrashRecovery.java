@@ -1,0 +1,50 @@
+package dev.lockstep.colo.machine;
+
+/// Keeps the acknowledged writes that a primary has lost in a crash, and that its secondary still has.
+///
+/// The primary hands over if the secondary can serve its clients, which takes no time. Otherwise it keeps the
+/// role, and copies the blocks that its write-intent bitmap marks back from the secondary before it serves.
+final class CrashRecovery {
+    private CrashRecovery() {}
+
+    /// Whether the peer is the secondary of this node's last session, and has not stored that it is outdated.
+    static boolean isFollowedBy(Transition t, Message.Known peer) {
+        return peer.record()
+                .filter(theirs -> theirs.standing() == Standing.FOLLOWING)
+                .filter(theirs -> theirs.identity()
+                        .generation()
+                        .equals(t.record().identity().generation()))
+                .isPresent();
+    }
+
+    /// Whether this node asks its peer to take over.
+    static boolean handsOver(Transition t, Message.Known peer) {
+        // A standby guest would be lost in a new session, so that handover is repeated.
+        boolean givenUp = t.peer.takeOverRefused && t.node.forwardsClients();
+        return mayLackWritesOf(t, peer)
+                && !givenUp
+                && peer.details().filter(Message.Details::wantsRole).isPresent();
+    }
+
+    /// Whether this node copies blocks back from its peer in the next join.
+    static boolean copiesBack(Transition t, Message.Known peer) {
+        return mayLackWritesOf(t, peer)
+                && t.peer.lastSynced.isPresent()
+                && peer.details().filter(Message.Details::upToDate).isPresent();
+    }
+
+    /// Whether joins have failed for so long that this node serves without the peer's writes. The peer rejects them
+    /// until
+    /// it has noticed the crash.
+    static boolean hasGivenUpJoining(Transition t, Message.Known peer) {
+        return t.peer.resumeFailed
+                && t.silentNanos() > peer.details().orElseThrow().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
+    }
+
+    private static boolean mayLackWritesOf(Transition t, Message.Known peer) {
+        return t.sharesHistory()
+                && t.record().role() == Role.PRIMARY
+                && t.record().open()
+                && isFollowedBy(t, peer);
+    }
+}

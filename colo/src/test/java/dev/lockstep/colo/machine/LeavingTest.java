@@ -1,0 +1,34 @@
+package dev.lockstep.colo.machine;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.util.List;
+import java.util.Optional;
+import org.junit.jupiter.api.Test;
+
+/// Tests the end of a primary that is stopped.
+class LeavingTest {
+    private static final StepInput INPUT = new StepInput(0, new Nonce(0, 1));
+
+    @Test
+    void a_stop_succeeds_when_the_new_primarys_first_request_overtakes_its_reply_to_the_handover() {
+        DurableRecord left = new DurableRecord(Standing.PAIRED, Identity.first(new Nonce(0, 2)), false, true);
+        ReplicaState node = new ReplicaState(
+                TestSettings.of(Settings.Buffers.VOLATILE, true, true),
+                new Nonce(0, 3),
+                Role.PRIMARY,
+                State.WAITING,
+                StoredState.of(Optional.of(left)),
+                0);
+        node.operation = new Operation.Leaving(
+                Operation.Leaving.Stage.HANDING_OVER, 1, new Requester.Operator(7), new Order.Quit(0), 0);
+
+        Message.PeerStale notice = new Message.PeerStale(left.identity().branch(new Nonce(0, 4)));
+        List<Action> actions =
+                Machine.step(node, new Event.PeerRequest(1, notice), INPUT).actions();
+
+        assertEquals(
+                List.of(new Action.Answer(7, Optional.empty()), new Action.Exit(Optional.empty())),
+                actions.subList(0, 2));
+    }
+}

@@ -1,0 +1,17 @@
+package dev.lockstep.colo.machine;
+
+/// The faults that a pair survives without an operator, and with one exception without losing an acknowledged write.
+enum SingleFault {
+    /// One host loses its power, and starts again at once.
+    POWER_CUT,
+    /// One drive fails its write-backs.
+    FAILED_WRITE_BACK,
+    /// The drive of a primary fails its write-backs while the secondary is away. That does lose unflushed writes.
+    FAILED_WRITE_BACK_ALONE,
+    /// One drive hangs.
+    HANG,
+    /// Both drives are full.
+    BOTH_FULL,
+    /// The arbiter's replies are lost while a node is cut off, or during a switchover.
+    LOST_ARBITER_REPLY
+}

@@ -1,0 +1,112 @@
+package dev.lockstep.colo.machine;
+
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import java.util.EnumMap;
+import java.util.Map;
+import java.util.Optional;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+
+/// Simulates a running pair through one fault of a host, of its drive or of the arbiter.
+class SingleFaultTest {
+    private static final int HISTORIES = Rounds.of("lockstep.histories", 60);
+
+    /// Daemons that mishandle one fault, with the rule that each breaks.
+    enum Defect implements Mutation {
+        OVERWRITES_A_NEWER_SECONDARY(SingleFault.POWER_CUT, "a single fault loses no acknowledged write") {
+            @Override
+            public Event before(ReplicaState node, Event event) {
+                return event instanceof Event.Replied(long call, Message.Known it)
+                        ? new Event.Replied(
+                                call,
+                                new Message.Known(
+                                        it.record(),
+                                        it.incarnation(),
+                                        it.allowOverwrite(),
+                                        it.sameDisk(),
+                                        it.diverged(),
+                                        Optional.empty()))
+                        : event;
+            }
+        },
+        TRUSTS_THE_PAGE_CACHE(
+                SingleFault.FAILED_WRITE_BACK_ALONE, "a pair that runs has equal drives, not only equal caches") {
+            @Override
+            public boolean evictsPages() {
+                return false;
+            }
+        },
+        HAS_NO_LOCAL_TIMEOUT(SingleFault.HANG, "a node serves while a drive is faulty") {
+            @Override
+            public boolean timesOutLocalIo() {
+                return false;
+            }
+        },
+        RESIGNS_WITHOUT_A_SUCCESSOR(SingleFault.BOTH_FULL, "a node serves while a drive is faulty") {
+            @Override
+            public boolean checksSuccessor() {
+                return false;
+            }
+
+            @Override
+            public Event before(ReplicaState node, Event event) {
+                return event instanceof Event.PeerRequest(long call, Message.TakeOver it)
+                                && node.diskFailure.isPresent()
+                        ? new Event.PeerRequest(call, Message.TakeOver.withoutRejoin(it.generation(), -1))
+                        : event;
+            }
+        },
+        LEAVES_AN_UNUSED_GRANT(
+                SingleFault.LOST_ARBITER_REPLY, "either node of a running pair can continue without the other") {
+            @Override
+            public Event before(ReplicaState node, Event event) {
+                return event instanceof Event.GrantRead ? new Event.Filling() : event;
+            }
+        };
+
+        final SingleFault fault;
+        final String rule;
+
+        Defect(SingleFault fault, String rule) {
+            this.fault = fault;
+            this.rule = rule;
+        }
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void a_node_serves_and_no_acknowledged_write_is_lost(SingleFault fault) {
+        for (int history = 0; history < HISTORIES; history++) {
+            long seed = Seeds.get() + history;
+            assertDoesNotThrow(() -> world(seed, Mutation.NONE).survive(fault), () -> "-Dlockstep.seed=" + seed);
+        }
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void a_defect_is_detected(Defect defect) {
+        Violation violation = assertThrows(Violation.class, () -> {
+            for (int history = 0; history < HISTORIES; history++) {
+                world(Seeds.get() + history, defect).survive(defect.fault);
+            }
+        });
+        assertEquals(defect.rule, violation.getMessage());
+    }
+
+    @Test
+    void a_secondary_that_flaps_more_often_than_there_are_ancestors_keeps_its_snapshot_and_needs_no_full_resync() {
+        Map<Probe, Integer> probes = new EnumMap<>(Probe.class);
+        new World(Seeds.get(), Mutation.NONE, probes, null).flap(Identity.ANCESTORS_MAX);
+        assertEquals(Identity.ANCESTORS_MAX + 1, probes.get(Probe.PARTIAL_RESYNC));
+    }
+
+    private static World world(long seed, Mutation mutation) {
+        return new World(seed, mutation, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+    }
+}
