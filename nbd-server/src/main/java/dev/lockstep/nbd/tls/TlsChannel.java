@@ -2,8 +2,10 @@ package dev.lockstep.nbd.tls;
 
 import java.io.EOFException;
 import java.io.IOException;
+import java.io.InterruptedIOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
+import java.nio.channels.ClosedChannelException;
 import java.nio.channels.GatheringByteChannel;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
@@ -111,9 +113,12 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
             handshake();
         } catch (SSLException e) {
             throw new IOException("the TLS handshake failed: " + TlsFailure.words(e), e);
+        } catch (ClosedChannelException | InterruptedIOException e) {
+            // This side has closed the socket, which is how a deadline ends a blocking read.
+            throw new IOException("the TLS handshake did not complete in time; the peer may be overloaded", e);
         } catch (IOException e) {
             throw new IOException(
-                    "the peer disconnected during the TLS handshake; it may require different credentials", e);
+                    "the peer disconnected during the TLS handshake; it may be overloaded or stopping, or it may require different credentials", e);
         }
     }
 

@@ -10,7 +10,9 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import io.netty.handler.codec.DecoderException;
 import io.netty.handler.ssl.NotSslRecordException;
+import dev.lockstep.nbd.Deadline;
 import java.io.IOException;
+import java.time.Duration;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.nio.ByteBuffer;
@@ -254,6 +256,18 @@ class TlsCredentialsTest {
                         String.valueOf(assertThrows(IOException.class, handshake(near, client(), "localhost")::call)
                                 .getMessage());
                 assertTrue(words.contains("may require different credentials"), words);
+            }
+        }
+    }
+
+    @Test
+    void a_slow_peer_is_not_reported_as_one_with_different_credentials() throws Exception {
+        try (ServerSocketChannel listener = ServerSocketChannel.open()) {
+            listener.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0));
+            try (SocketChannel near = SocketChannel.open(listener.getLocalAddress());
+                    Deadline _ = Deadline.closing(Duration.ofMillis(100), near)) {
+                IOException failure = assertThrows(IOException.class, handshake(near, client(), "localhost")::call);
+                assertEquals("the TLS handshake did not complete in time; the peer may be overloaded", failure.getMessage());
             }
         }
     }
