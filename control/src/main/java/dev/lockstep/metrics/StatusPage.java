@@ -7,6 +7,8 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
@@ -21,6 +23,7 @@ record StatusPage(ServerState server) {
     private static final Pattern RESOURCE = Pattern.compile("/[a-z]+\\.(html|css|js|svg)");
     private static final Map<String, String> TYPES =
             Map.of("html", "text/html", "css", "text/css", "js", "text/javascript", "svg", "image/svg+xml");
+    private static final Path HOST_NAME = Path.of("/proc/sys/kernel/hostname");
     private static final int EVENTS_SHOWN = 30;
     private static final int TIMELINE_BARS = 60;
 
@@ -68,7 +71,9 @@ record StatusPage(ServerState server) {
                 .toList();
         status.putArray("events").addAll(events.subList(Math.max(0, events.size() - EVENTS_SHOWN), events.size()));
         server.list("x-debug-query-block-graph").forEach(graph -> status.set("graph", graph));
-        server.list("colo-status").forEach(pair -> status.set("pair", pair));
+        for (JsonNode pair : server.list("colo-status")) {
+            status.put("hostName", Files.readString(HOST_NAME).strip()).set("pair", pair);
+        }
         server.list("query-agent").forEach(agent -> status.set("agent", agent));
         if (server.has("hub-status")) {
             status.putArray("timelines")

@@ -42,7 +42,7 @@ function render(status) {
   show('subject', `${subject} at ${location.host}`);
   show('health', badge(tone, health));
   show('notices', status.failures.map(failure => notice('bad', 'Failure', failure)), actions);
-  show('pair', status.pair && pairCard(status.pair));
+  show('pair', status.pair && pairCard(status.pair, status.hostName));
   show('agent', status.agent && agentCard(status.agent));
   show('hub', status.machines && hubCard(status.machines, status.timelines));
   show('io', ioCard(samples));

@@ -35,6 +35,9 @@ export function advice({pair, agent, machines = [], failures}) {
   return notices;
 }
 
+/** The host part of an address that stands for all interfaces. */
+const WILDCARD = /^(0\.0\.0\.0|\[[0:]+\])/;
+
 function host(label, role, diskState, address) {
   return html('div', 'host',
     html('div', 'label', label),
@@ -51,12 +54,12 @@ function peerOf({role, state, connection, inSync}) {
   return ['secondary', inSync ? 'up-to-date' : state === 'syncing' ? 'inconsistent' : 'outdated'];
 }
 
-export function pairCard(pair) {
+export function pairCard(pair, hostName) {
   const [peerRole, peerDisk] = peerOf(pair);
   const disk = label => [html('span', 'label', 'disk '), state(label)];
   return card([`Pair ${pair.name}`, state(pair.state)],
     html('div', 'hosts',
-      host('This node', pair.role, disk(pair.disk), pair.monitor),
+      host('This node', pair.role, disk(pair.disk), pair.monitor?.replace(WILDCARD, hostName)),
       link(pair.connection),
       host('Peer', peerRole, disk(peerDisk), pair.peer?.address)),
     pair.sync && progress(html('b', {}, 'Resync'), pair.sync.copiedBytes, pair.sync.totalBytes, pair.sync.secondsLeft),
