@@ -65,16 +65,17 @@ public final class Fence {
     /// Returns false if the peer's node is running and is no longer the primary. While its host responds
     /// and its node does not, this waits for up to the delay.
     ///
+    /// @throws IOException if the command failed less than 5 s ago
     /// @hidden
-    public boolean isNeeded() throws InterruptedException {
+    public boolean isNeeded() throws IOException, InterruptedException {
         fenced = false;
-        // The delay has passed before a run that failed.
-        if (delay.isZero() || isRetryPending()) {
+        requireNoRecentFailure();
+        if (delay.isZero()) {
             return true;
         }
         long deadline = System.nanoTime() + delay.toNanos();
         Finding finding = probe.examine();
-        if (finding == Finding.NO_NODE && failure.isEmpty()) {
+        if (finding == Finding.NO_NODE) {
             LOG.warn("the primary's host responds; waiting up to {} s for its node to restart", delay.toSeconds());
             while (finding == Finding.NO_NODE && System.nanoTime() - deadline < 0) {
                 Thread.sleep(PROBE_INTERVAL);
@@ -83,7 +84,6 @@ public final class Fence {
         }
         if (finding == Finding.SECONDARY) {
             LOG.info("the primary's node has restarted, so its host is not fenced");
-            failure = "";
         }
         return finding != Finding.SECONDARY;
     }
@@ -95,17 +95,17 @@ public final class Fence {
         return fenced;
     }
 
-    private boolean isRetryPending() {
-        return !failure.isEmpty() && System.nanoTime() - failedNanos < RETRY_NANOS;
+    private void requireNoRecentFailure() throws IOException {
+        if (!failure.isEmpty() && System.nanoTime() - failedNanos < RETRY_NANOS) {
+            throw new IOException(failure);
+        }
     }
 
     /// Runs the command and waits for it to exit.
     ///
     /// @throws IOException if it fails, or failed less than 5 s ago
     public void run() throws IOException, InterruptedException {
-        if (isRetryPending()) {
-            throw new IOException(failure);
-        }
+        requireNoRecentFailure();
         try {
             HookRunner.run(List.of("sh", "-c", command), Map.of(), TIMEOUT);
         } catch (IOException e) {
