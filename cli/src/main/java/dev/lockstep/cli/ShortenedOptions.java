@@ -3,6 +3,7 @@ package dev.lockstep.cli;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.SocketAccess;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -17,7 +18,7 @@ final class ShortenedOptions {
 
     /// Options that many commands share. They do not make the abbreviation of a command's own option
     /// ambiguous: `nbd --con` means `--connect`, as in qemu-nbd.
-    private static final Set<String> SHARED = Set.of(OptionFile.OPTION, MonitorOption.PAIR);
+    private static final Set<String> SHARED = Set.of(OptionFile.OPTION, MonitorOption.PAIR, SocketAccess.GROUP, SocketAccess.MODE);
 
     private ShortenedOptions() {}
 

@@ -49,6 +49,8 @@ public final class HookRunner {
                 .redirectInput(Redirect.from(new File("/dev/null")))
                 .redirectOutput(Redirect.DISCARD)
                 .redirectError(Redirect.INHERIT);
+        // systemd accepts notifications only from the server itself, and logs each one from a child.
+        builder.environment().keySet().removeAll(Set.of("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"));
         builder.environment().putAll(environment);
         Process process = builder.start();
         try {

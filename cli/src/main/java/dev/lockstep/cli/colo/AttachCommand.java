@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.node.NodeOptions;
@@ -76,6 +77,9 @@ final class AttachCommand implements Callable<Integer> {
     @Mixin
     private MetricsOption metrics = new MetricsOption();
 
+    @Mixin
+    private SocketAccess socketAccess = new SocketAccess();
+
     @Spec
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
@@ -92,9 +96,11 @@ final class AttachCommand implements Callable<Integer> {
         if (!clientTimeout.isPositive()) {
             throw new UsageError("--client-timeout must be greater than zero");
         }
+        socketAccess.check(export instanceof Address.Unix);
         return ServerProcess.run(spec.qualifiedName(), () -> {
             AttachedVolume volume = AttachedVolume.start(
                     nodes, export.absolute(), monitor == null ? null : monitor.absolute(), credentials, clientTimeout);
+            socketAccess.applyTo(List.of(export), volume::close);
             metrics.serve(volume::execute, volume::close);
             return new ServerProcess.Server(Sides.readyLine(volume.exports()), volume::awaitQuit, volume::close);
         });

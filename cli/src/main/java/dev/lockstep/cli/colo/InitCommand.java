@@ -46,6 +46,7 @@ final class InitCommand implements Callable<Integer> {
     private static final Pattern NEEDS_NO_QUOTES = Pattern.compile("[\\w./:=@+\\[\\]-]+");
     private static final Path SERVICE_DATA = Path.of("/var/lib/lockstep");
     private static final Path SERVICE_SOCKETS = Path.of("/run/lockstep");
+    private static final String CLIENT_GROUP = "lockstep-clients";
     private static final int FIRST_PORT = 10820;
     private static final int PORTS = 3;
     private static final int PORT_MAX = 65_535;
@@ -124,7 +125,9 @@ final class InitCommand implements Callable<Integer> {
         byte[] random = new byte[KEY_BYTES];
         new SecureRandom().nextBytes(random);
         String key = name + ":" + HexFormat.of().formatHex(random) + "\n";
-        Files.createDirectories(peerDirectory);
+        Files.createDirectories(directory);
+        // No service of this host needs the second copy of the key.
+        Files.createDirectory(peerDirectory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
         write(peerDirectory, other, key);
         write(directory, own, key);
         printSteps(peerDirectory, first);
@@ -203,6 +206,9 @@ final class InitCommand implements Callable<Integer> {
             lines.add(line("state", (isService() ? SERVICE_DATA : directory()).resolve(name + ".state")));
         }
         lines.add(line("export", "unix:" + socket()));
+        if (isService() && !vm) {
+            lines.add(line("socket-group", CLIENT_GROUP));
+        }
         lines.add("");
         lines.add(line("listen", local + ":" + first));
         lines.add(line("monitor", local + ":" + (first + 1)));
@@ -341,6 +347,9 @@ final class InitCommand implements Callable<Integer> {
                 vm && isService() ? serviceOfVm() : "");
 
         if (isService()) {
+            if (!vm) {
+                System.out.printf("Clients other than root must be in the group %s.%n", CLIENT_GROUP);
+            }
             disks.stream()
                     .map(InitCommand::image)
                     .filter(InitCommand::isFile)

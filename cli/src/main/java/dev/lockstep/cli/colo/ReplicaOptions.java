@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.PrimaryOptions;
@@ -184,6 +185,9 @@ final class ReplicaOptions {
     @Mixin
     private MetricsOption metrics = new MetricsOption();
 
+    @Mixin
+    private SocketAccess socketAccess = new SocketAccess();
+
     Address export() {
         return export;
     }
@@ -194,6 +198,7 @@ final class ReplicaOptions {
     /// @param started runs when the node serves
     int run(String command, Consumer<NodeOptions.Builder> more, NodeArguments.Starter starter, Consumer<Side> started)
             throws IOException, InterruptedException {
+        socketAccess.check(export instanceof Address.Unix);
         NodeOptions options;
         try {
             NodeOptions.Builder builder = builder();
@@ -204,6 +209,7 @@ final class ReplicaOptions {
         }
         return ServerProcess.run(command, () -> {
             NodeArguments.Started server = starter.start(options);
+            socketAccess.applyTo(List.of(export), server.closing());
             Side node = server.node();
             started.accept(node);
             Sides.tellPort(command, "--monitor", monitor, node.status().monitor());

@@ -10,6 +10,7 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.PairTls;
@@ -142,6 +143,9 @@ public final class AgentCommand implements Callable<Integer> {
     private MetricsOption metrics = new MetricsOption();
 
     @Mixin
+    private SocketAccess socketAccess = new SocketAccess();
+
+    @Mixin
     private PairTlsOptions tlsOptions = new PairTlsOptions();
 
     @Spec
@@ -152,6 +156,7 @@ public final class AgentCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
+        socketAccess.check(export instanceof Address.Unix);
         PairTls tls = tlsOptions.tls();
         for (Address address : monitor == null ? List.of(export) : List.of(export, monitor)) {
             if (!insecure && !tls.isOn() && !address.isLoopback()) {
@@ -197,6 +202,7 @@ public final class AgentCommand implements Callable<Integer> {
                     Exports.of(exports.toArray(Export[]::new)),
                     tls.serverOptions(export).withSpin(ServerOptions.SPIN_ALONE)));
             Address bound = Reachable.from(server.listen(export));
+            socketAccess.applyTo(List.of(bound), () -> {});
             done = true;
             return new ServerProcess.Server(
                     exports.stream()

@@ -3,6 +3,7 @@ package dev.lockstep.cli.nbd;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.EndSignals;
 import dev.lockstep.cli.server.Reachable;
+import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cli.server.StandardStreams;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
@@ -21,6 +22,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 
 /// The address and connection options of `lockstep nbd`. Also starts the listeners.
@@ -78,6 +80,9 @@ final class NbdListening {
                     + "limit. Default: 10.")
     private int handshakeSeconds = (int) NbdProtocol.HANDSHAKE_DEADLINE.toSeconds();
 
+    @Mixin
+    private SocketAccess access = new SocketAccess();
+
     /// The descriptors of sockets that were inherited through socket activation.
     private final List<Integer> activated = InheritedSockets.activated(System.getenv());
 
@@ -102,7 +107,7 @@ final class NbdListening {
             throw new UsageError(
                     "socket activation (LISTEN_FDS) provides the listening sockets: omit every address option");
         }
-        List<Address> _ = addresses();
+        access.check(addresses().stream().anyMatch(Address.Unix.class::isInstance));
     }
 
     /// Whether the command line has an address.
@@ -174,6 +179,7 @@ final class NbdListening {
                 bound.add(server.listen(address));
             }
         }
+        access.applyTo(bound, () -> {});
         UriTls how = tls ? UriTls.DEFAULT : null;
         return bound.stream()
                 .map(address -> new NbdUri(Reachable.from(address), export, how))

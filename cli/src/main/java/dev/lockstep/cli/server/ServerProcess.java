@@ -1,5 +1,6 @@
 package dev.lockstep.cli.server;
 
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.Log;
 import dev.lockstep.nbd.Deadline;
@@ -46,6 +47,8 @@ public final class ServerProcess {
         }
     }
 
+    private static final int PR_SET_IO_FLUSHER = 57;
+
     /// How long an interrupted start may take to undo its work.
     private static final long UNDO_LIMIT_SECONDS = 10;
 
@@ -71,6 +74,10 @@ public final class ServerProcess {
     ///
     /// @param command the command name that prefixes error messages
     public static int run(String command, Starting starting) throws IOException, InterruptedException {
+        // Otherwise a host that mounts this server's export can stall under memory pressure: the server's writes
+        // would wait for dirty pages that only it can clean. The threads started from here on inherit the setting.
+        // Without CAP_SYS_RESOURCE the call fails and changes nothing.
+        int _ = Libc.call("prctl", PR_SET_IO_FLUSHER, 1);
         ServerProcess process = new ServerProcess(command);
         Runtime.getRuntime()
                 .addShutdownHook(Thread.ofPlatform().name("shutdown").unstarted(process::end));
@@ -82,6 +89,7 @@ public final class ServerProcess {
                 System.out.println(READY + server.readyUri());
                 System.out.flush();
             }
+            ServiceManager.ready();
             server.ending().await();
             process.status.set(server.ending().status());
         } catch (IOException e) {
@@ -118,6 +126,7 @@ public final class ServerProcess {
             interruptStart();
             Server running = server;
             if (running != null) {
+                ServiceManager.stopping();
                 try (Deadline _ = new Deadline(SLOW_SHUTDOWN, this::allowForcedExit)) {
                     running.closing().close();
                 }
