@@ -11,7 +11,6 @@ import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.arbiter.Arbiter;
-import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Identity;
@@ -30,6 +29,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
 
 /// Tests a pair that uses etcd as its failover arbiter. [PairSituationsIT] covers host and network faults.
 @NeedsRoot
@@ -117,10 +118,12 @@ class ArbiterIT {
         await().atMost(TIMEOUT).until(() -> primary.is("primary", "running") && secondary.is("secondary", "running"));
     }
 
-    @Test
-    void the_arbiter_authenticates_to_etcd_with_a_certificate_and_a_password() throws Exception {
+    @ParameterizedTest
+    @EnumSource
+    void the_arbiter_authenticates_to_etcd_with_a_certificate_and_a_password(Etcd.Release release) throws Exception {
         etcd.close();
-        etcd = Etcd.secured(Files.createDirectory(directory.resolve("secured")));
+        etcd = Etcd.secured(Files.createDirectory(directory.resolve("secured")), release, 1)
+                .getFirst();
         try (Host a = new Host("a");
                 Host b = new Host("b")) {
             a.start(b);
@@ -224,7 +227,7 @@ class ArbiterIT {
     }
 
     private Arbiter arbiter() throws IOException {
-        return new EtcdArbiter(ArbiterOptions.parse("etcd://127.0.0.1:" + etcd.port(), null, null, null));
+        return new EtcdArbiter(etcd.arbiterOptions());
     }
 
     private static boolean isGranted(Arbiter arbiter, Identity shared, Role role)

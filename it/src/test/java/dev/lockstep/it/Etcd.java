@@ -2,7 +2,10 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.Socket;
@@ -11,38 +14,86 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
-/// A single-member etcd cluster on loopback, with its data in a given directory.
+/// A member of an etcd cluster on loopback, with its data in a given directory.
 final class Etcd implements AutoCloseable {
+    /// Where the programs come from.
+    enum Release {
+        INSTALLED,
+        /// etcd 3.5, from the package cache of `it/rigs/systemd-root`. Needs root.
+        DEBIAN_13;
+
+        String program(String name) {
+            return this == INSTALLED
+                    ? name
+                    : Unpacked.DIRECTORY.resolve("usr/bin/" + name).toString();
+        }
+    }
+
+    /// Unpacked on first use.
+    private static final class Unpacked {
+        static final Path DIRECTORY = Lockstep.ROOT.resolve("it/target/etcd");
+
+        static {
+            String unpack =
+                    "root=$(\"$0\"/systemd-root); for deb in \"$root\"/var/cache/apt/archives/etcd-*; do dpkg-deb -x \"$deb\" \"$1\"; done";
+            Peer.run(
+                            new ProcessBuilder("bash", "-ec", unpack, Debian13.RIGS.toString(), DIRECTORY.toString()),
+                            Duration.ofMinutes(8))
+                    .expectSuccess();
+        }
+    }
+
     private static final String USER = "vm1";
     private static final String PASSWORD = "correct";
 
     private final Path directory;
+    private final Release release;
     private final int port = Ports.free();
     private final int peerPort = Ports.free();
     private final boolean secured;
+    private List<Etcd> members = List.of(this);
+    private String data = "etcd-" + port;
+
+    @SuppressWarnings("NullAway.Init")
     private Process process;
-    private String data = "etcd";
 
+    /// Starts a cluster of one member.
     Etcd(Path directory) {
-        this(directory, false);
+        this(directory, Release.INSTALLED);
     }
 
-    private Etcd(Path directory, boolean secured) {
+    /// Starts a cluster of one member.
+    Etcd(Path directory, Release release) {
+        this(directory, release, false);
+        start();
+    }
+
+    private Etcd(Path directory, Release release, boolean secured) {
         this.directory = directory;
+        this.release = release;
         this.secured = secured;
-        process = start();
     }
 
-    /// Starts a member that requires a client certificate and a password. Its tokens expire every second.
+    /// Starts a cluster that requires a client certificate and a password. Its tokens expire every second.
     ///
     /// @param directory an empty directory
-    static Etcd secured(Path directory) throws IOException {
+    static List<Etcd> secured(Path directory, Release release, int size) throws IOException {
         TlsPairIT.certificate(directory, "ca");
         TlsPairIT.certificate(directory, "server", "-addext", "subjectAltName=IP:127.0.0.1");
         TlsPairIT.certificate(directory, "client", "-subj", "/O=pairs");
         Files.writeString(directory.resolve("password"), PASSWORD + "\r\n");
-        Etcd etcd = new Etcd(directory, true);
+        List<Etcd> members = Stream.generate(() -> new Etcd(directory, release, true))
+                .limit(size)
+                .toList();
+        for (Etcd member : members) {
+            member.members = members;
+            member.start();
+        }
+        Etcd etcd = members.getFirst();
+        await().atMost(Duration.ofMinutes(1)).untilAsserted(() -> etcd.control("get x"));
         etcd.control("user add root:secret");
         etcd.control("user grant-role root root");
         etcd.control("user add %s:%s".formatted(USER, PASSWORD));
@@ -50,7 +101,7 @@ final class Etcd implements AutoCloseable {
         etcd.control("role grant-permission pairs readwrite lockstep/ --prefix=true");
         etcd.control("user grant-role %s pairs".formatted(USER));
         etcd.control("auth enable");
-        return etcd;
+        return members;
     }
 
     /// Runs `etcdctl` and returns its output.
@@ -63,7 +114,7 @@ final class Etcd implements AutoCloseable {
                                 directory.resolve("client-cert.pem"),
                                 directory.resolve("client-key.pem"))
                 : "--endpoints=127.0.0.1:%d ".formatted(port);
-        return Peer.run(("etcdctl " + access + command).split(" ", -1))
+        return Peer.run((release.program("etcdctl") + " " + access + command).split(" ", -1))
                 .expectSuccess()
                 .output();
     }
@@ -71,29 +122,51 @@ final class Etcd implements AutoCloseable {
     /// Kills the member and starts it again with its data.
     void restart() {
         close();
-        process = start();
+        start();
     }
 
     /// Kills the member and starts it from a snapshot, at the same addresses and with the same cluster ID.
     void restore(Path snapshot) {
         data += "-restored";
-        control("snapshot restore %s --data-dir=%s --initial-cluster=default=%3$s --initial-advertise-peer-urls=%3$s"
-                .formatted(snapshot, directory.resolve(data), "http://127.0.0.1:" + peerPort));
+        control("snapshot restore %s --data-dir=%s --name=%d --initial-cluster=%s --initial-advertise-peer-urls=%s"
+                .formatted(snapshot, directory.resolve(data), port, initialCluster(), peerUrl()));
         restart();
     }
 
     /// Returns the options that make a node use this cluster as its arbiter.
     List<String> options() {
-        String members = "127.0.0.1:" + port;
+        ArbiterOptions options = arbiterOptions();
         return secured
                 ? List.of(
                         "--arbiter",
-                        "etcd://" + USER + "@" + members,
+                        url(),
                         "--arbiter-password",
-                        directory.resolve("password").toString(),
+                        String.valueOf(options.password()),
                         "--arbiter-certificates",
-                        directory.toString())
-                : List.of("--arbiter", "etcd://" + members);
+                        String.valueOf(options.certificates()))
+                : List.of("--arbiter", url());
+    }
+
+    ArbiterOptions arbiterOptions() {
+        return ArbiterOptions.parse(
+                url(), secured ? directory.resolve("password") : null, secured ? directory : null, null);
+    }
+
+    private String url() {
+        return members.stream()
+                .map(member -> "127.0.0.1:" + member.port)
+                .collect(Collectors.joining(",", secured ? "etcd://" + USER + "@" : "etcd://", ""));
+    }
+
+    /// Whether this member of a secured cluster is running and is the leader.
+    boolean isLeader() throws IOException {
+        if (!process.isAlive()) {
+            return false;
+        }
+        JsonNode status = Json.parse(control("--user=root:secret endpoint status -w json"))
+                .path(0)
+                .path("Status");
+        return status.path("leader").equals(status.path("header").path("member_id"));
     }
 
     int port() {
@@ -107,19 +180,30 @@ final class Etcd implements AutoCloseable {
         await().until(() -> !process.isAlive());
     }
 
-    private Process start() {
-        String peer = "http://127.0.0.1:" + peerPort;
+    private String peerUrl() {
+        return "http://127.0.0.1:" + peerPort;
+    }
+
+    private String initialCluster() {
+        return members.stream().map(each -> each.port + "=" + each.peerUrl()).collect(Collectors.joining(","));
+    }
+
+    private void start() {
+        String peer = peerUrl();
+        // A single member starts sooner with a short election. Several would hold needless elections on a busy machine.
+        int electionMillis = members.size() == 1 ? 200 : 1000;
         String client = (secured ? "https" : "http") + "://127.0.0.1:" + port;
         List<String> command = new ArrayList<>(List.of(
-                "etcd",
+                release.program("etcd"),
+                "--name=" + port,
                 "--data-dir=" + directory.resolve(data),
                 "--heartbeat-interval=20",
-                "--election-timeout=200",
+                "--election-timeout=" + electionMillis,
                 "--listen-client-urls=" + client,
                 "--advertise-client-urls=" + client,
                 "--listen-peer-urls=" + peer,
                 "--initial-advertise-peer-urls=" + peer,
-                "--initial-cluster=default=" + peer));
+                "--initial-cluster=" + initialCluster()));
         if (secured) {
             command.addAll(List.of(
                     "--client-cert-auth",
@@ -128,9 +212,8 @@ final class Etcd implements AutoCloseable {
                     "--key-file=" + directory.resolve("server-key.pem"),
                     "--auth-token-ttl=1"));
         }
-        Process started = Peer.start(directory.resolve("etcd.log"), command.toArray(String[]::new));
+        process = Peer.start(directory.resolve(data + ".log"), command.toArray(String[]::new));
         await().atMost(Duration.ofMinutes(1)).until(this::answers);
-        return started;
     }
 
     private boolean answers() {

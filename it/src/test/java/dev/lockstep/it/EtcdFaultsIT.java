@@ -5,9 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.colo.arbiter.Arbiter;
-import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Terms;
@@ -27,9 +26,14 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.Parameter;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
 
 /// Tests the arbiters of two nodes against a real etcd that is restarted, restored, emptied or full.
-@NeedsPeers
+@NeedsRoot
+@ParameterizedClass
+@EnumSource(Etcd.Release.class)
 class EtcdFaultsIT {
     private static final Identity SHARED = Identity.first(new Nonce(1, 2)).at(3);
     private static final Nonce PAIR = SHARED.pair();
@@ -39,13 +43,16 @@ class EtcdFaultsIT {
     @TempDir
     Path directory;
 
+    @Parameter
+    Etcd.Release release = Etcd.Release.INSTALLED;
+
     private Etcd etcd;
     private Arbiter primary;
     private Arbiter secondary;
 
     @BeforeEach
     void start() throws Exception {
-        etcd = new Etcd(directory);
+        etcd = new Etcd(directory, release);
         primary = arbiter();
         secondary = arbiter();
         awaitEtcd();
@@ -141,6 +148,6 @@ class EtcdFaultsIT {
     }
 
     private Arbiter arbiter() throws IOException {
-        return new EtcdArbiter(ArbiterOptions.parse("etcd://127.0.0.1:" + etcd.port(), null, null, null));
+        return new EtcdArbiter(etcd.arbiterOptions());
     }
 }

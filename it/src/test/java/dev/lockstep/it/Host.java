@@ -1,54 +1,65 @@
 package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
-import static org.junit.jupiter.api.Assertions.assertNotNull;
 
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 
-/// A fresh Debian 13 without Java, under its own systemd: `it/rigs/host`.
-final class Host implements AutoCloseable {
-    private final Process rig;
-    private final String systemd;
+/// One of several [Hosts].
+record Host(Hosts hosts, String name) {
+    static final Duration TIMEOUT = Duration.ofMinutes(2);
 
-    /// Boots the host.
-    ///
-    /// @param directory an empty directory for its files
-    Host(Path directory) throws IOException {
-        Path log = directory.resolve("log");
-        rig = new ProcessBuilder(Debian13.RIGS.resolve("host").toString(), directory.toString())
-                .redirectError(log.toFile())
-                .start();
-        systemd = rig.inputReader().readLine();
-        assertNotNull(systemd, Files.readString(log));
-        run("systemctl is-system-running --wait || :");
+    private static final String BOOT_ID = "cat /proc/sys/kernel/random/boot_id";
+
+    /// Returns the path of one of the host's files or sockets as seen from outside.
+    Path file(String path) throws IOException {
+        String systemd = Files.readString(hosts.directory().resolve("hosts/" + name + "/pid"));
+        return Path.of("/proc", systemd.strip(), "root", path);
     }
 
-    /// Returns the path of one of the system's files or sockets as seen from outside.
-    Path file(String path) {
-        return Path.of("/proc", systemd, "root", path);
+    /// Runs commands in root's home until one of them fails.
+    Peer.Result attempt(String commands) {
+        return hosts.rig("run", name, commands);
     }
 
     /// Runs commands in root's home, all of which must succeed, and returns their output.
     String run(String commands) {
-        String enter = "nsenter -a -r -w -t %s env -i -C /root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin".formatted(systemd);
-        ProcessBuilder shell =
-                new ProcessBuilder("sh", "-c", "exec " + enter + " bash -euo pipefail -c \"$0\" </dev/null", commands);
-        return Peer.run(shell, Duration.ofMinutes(3)).expectSuccess().output().strip();
+        return attempt(commands).expectSuccess().output().strip();
     }
 
-    /// Repeats the commands until they succeed. On a timeout the failure includes the services' logs.
-    void eventually(String commands) {
-        await().atMost(Duration.ofMinutes(1))
-                .pollInterval(Duration.ofMillis(500))
-                .untilAsserted(() -> run(commands + " || { journalctl -n 40 -u 'lockstep@*'; false; }"));
+    /// Repeats the commands until they succeed, and returns their output.
+    String eventually(String commands) {
+        return await().atMost(TIMEOUT)
+                .pollDelay(Duration.ZERO)
+                .pollInterval(Duration.ofMillis(400))
+                .until(() -> attempt(commands), result -> result.exit() == 0)
+                .output()
+                .strip();
     }
 
-    @Override
-    public void close() throws IOException {
-        rig.getOutputStream().close();
-        await().atMost(Duration.ofMinutes(1)).until(() -> !rig.isAlive());
+    void awaitBoot() {
+        eventually("[[ $(systemctl is-system-running --wait) =~ running|degraded ]]");
+    }
+
+    /// Begins an orderly reboot, and returns what waits for its end.
+    Runnable reboot() {
+        String before = run(BOOT_ID);
+        // The reboot may kill this command.
+        Peer.Result _ = attempt("systemctl reboot");
+        return () -> {
+            eventually("test $(%s) != %s".formatted(BOOT_ID, before));
+            awaitBoot();
+        };
+    }
+
+    void cutPower() {
+        hosts.rig("off", name).expectSuccess();
+    }
+
+    void powerOn() {
+        hosts.rig("on", name).expectSuccess();
+        awaitBoot();
     }
 }

@@ -21,18 +21,14 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Follows `docs/install.md` from a fresh clone of the last commit. It installs the package on a [Host] and uses
-/// the library in a separate project.
+/// Builds the package from a fresh clone of the last commit, runs its examples and upgrades on a [Host], and uses the
+/// library in a separate project. [SystemIT] runs the procedures of `docs/install.md`.
 @SoakOnly
 @NeedsRoot
 class InstallIT {
     private static final long SEED = Seeds.get();
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
-
-    /// Lists all files except the system's own bookkeeping.
-    private static final String FILES = "find / /run -xdev | sort -u | grep -vE "
-            + "'^/(root|var/(log|cache|backups|lib/(apt|dpkg|systemd))|run/(log|systemd)|etc/([a-z]+-|.pwd.lock)$)'";
 
     @TempDir
     private static Path clone;
@@ -52,28 +48,9 @@ class InstallIT {
     }
 
     @Test
-    void the_page_installs_serves_and_removes_and_nothing_is_left() throws IOException {
-        try (Host host = boot()) {
-            String before = host.run(FILES);
-            for (String commands : blocks("install", "sh")) {
-                if (commands.startsWith("lockstep info")) {
-                    host.eventually(commands);
-                } else if (!commands.startsWith("./package")) {
-                    host.run(commands);
-                }
-            }
-            host.run("rm /etc/lockstep/disk.conf /var/lib/lockstep/disk.qcow2; id lockstep");
-            host.run("apt-get install -y ./dist/lockstep_*.deb; apt-get purge -y lockstep");
-            assertEquals("", host.run("grep -l '^/usr/lib/lockstep' /proc/[0-9]*/cmdline || :"));
-            assertEquals("", host.run("getent passwd lockstep || getent group lockstep || :"));
-            Files.writeString(host.file("root/before"), before + "\n");
-            host.run(FILES + " | diff before -");
-        }
-    }
-
-    @Test
     void the_examples_run_as_services_and_outlive_an_upgrade() throws IOException {
-        try (Host host = boot()) {
+        try (Hosts hosts = new Hosts(directory)) {
+            Host host = boot(hosts);
             host.run("""
                 apt-get install -y ./dist/lockstep_*.deb
                 cd /usr/share/doc/lockstep/examples
@@ -134,7 +111,8 @@ class InstallIT {
             dpkg-deb -Znone --root-owner-group -b old dist/old.deb""".formatted(Debian13.RIGS));
         String a = " --monitor unix:/run/lockstep/a.mon";
         String peer = " --secondary nbd://127.0.0.1:10809/vm1 --secondary-monitor 127.0.0.1:4444";
-        try (Host host = boot()) {
+        try (Hosts hosts = new Hosts(directory)) {
+            Host host = boot(hosts);
             host.run("""
                 apt-get install -y ./dist/old.deb
                 side() {
@@ -211,8 +189,9 @@ class InstallIT {
         assertTrue(output.contains("Tests run: 2, Failures: 0") && output.contains("nbd://127.0.0.1:"), output);
     }
 
-    private Host boot() throws IOException {
-        Host host = new Host(directory);
+    private Host boot(Hosts hosts) throws IOException {
+        hosts.up("alpha");
+        Host host = hosts.get("alpha");
         shell(clone, "cp -r dist " + host.file("root"));
         assertEquals("", host.run("command -v java || :"));
         return host;

@@ -127,7 +127,8 @@ final class InitCommand implements Callable<Integer> {
         String key = name + ":" + HexFormat.of().formatHex(random) + "\n";
         Files.createDirectories(directory);
         // No service of this host needs the second copy of the key.
-        Files.createDirectory(peerDirectory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
+        Files.createDirectory(
+                peerDirectory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
         write(peerDirectory, other, key);
         write(directory, own, key);
         printSteps(peerDirectory, first);

@@ -118,7 +118,8 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
             throw new IOException("the TLS handshake did not complete in time; the peer may be overloaded", e);
         } catch (IOException e) {
             throw new IOException(
-                    "the peer disconnected during the TLS handshake; it may be overloaded or stopping, or it may require different credentials", e);
+                    "the peer disconnected during the TLS handshake; it may be overloaded or stopping, or it may require different credentials",
+                    e);
         }
     }
 

@@ -7,12 +7,11 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.nbd.Deadline;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import io.netty.handler.codec.DecoderException;
 import io.netty.handler.ssl.NotSslRecordException;
-import dev.lockstep.nbd.Deadline;
 import java.io.IOException;
-import java.time.Duration;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.nio.ByteBuffer;
@@ -22,6 +21,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.time.Duration;
 import java.util.List;
 import java.util.Random;
 import java.util.concurrent.Callable;
@@ -267,7 +267,8 @@ class TlsCredentialsTest {
             try (SocketChannel near = SocketChannel.open(listener.getLocalAddress());
                     Deadline _ = Deadline.closing(Duration.ofMillis(100), near)) {
                 IOException failure = assertThrows(IOException.class, handshake(near, client(), "localhost")::call);
-                assertEquals("the TLS handshake did not complete in time; the peer may be overloaded", failure.getMessage());
+                assertEquals(
+                        "the TLS handshake did not complete in time; the peer may be overloaded", failure.getMessage());
             }
         }
     }
