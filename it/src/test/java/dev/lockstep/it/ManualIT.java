@@ -47,6 +47,7 @@ class ManualIT {
                 "monitoring",
                 "configuration",
                 "testing",
+                "choosing",
                 "glossary"
             })
     void a_page_does_what_it_says(String name) throws Exception {

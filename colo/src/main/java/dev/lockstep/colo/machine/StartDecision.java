@@ -2,7 +2,7 @@ package dev.lockstep.colo.machine;
 
 import java.util.Optional;
 
-/// What a start command does with the stored state. `docs/replication-states.md` has the table.
+/// What a start command does with the stored state. `docs/design/stored-states.md` has the table.
 ///
 /// @hidden
 public sealed interface StartDecision {

@@ -20,7 +20,7 @@ public enum State {
     /// The node is a secondary whose resync was interrupted.
     INCONSISTENT("has an inconsistent disk, because a resync was interrupted"),
     /// The state file is unusable, so the node does not serve its disk.
-    FAILED("cannot use its disk or its state file");
+    FAILED("cannot use its state file, and does not serve");
 
     private final String sentence;
 

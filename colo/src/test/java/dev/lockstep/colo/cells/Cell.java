@@ -8,9 +8,9 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 
-/// One cell of a table in `docs/replication-states.md`: a stored state, a command and the expected result.
+/// One cell of a table in `docs/design/stored-states.md`: a stored state, a command and the expected result.
 record Cell(String row, int number, String column, String outcome) {
-    private static final Path DOCUMENT = Path.of("..", "docs", "replication-states.md");
+    private static final Path DOCUMENT = Path.of("..", "docs", "design", "stored-states.md");
     private static final String REFUSED = "refused: ";
 
     /// Returns every cell of the table under a heading.

@@ -40,7 +40,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.MethodSource;
 
 /// Runs every command on every stored state, with real nodes that start, join and fail over. The expected result is
-/// the cell of `docs/replication-states.md` that the test is named after.
+/// the cell of `docs/design/stored-states.md` that the test is named after.
 @Slow
 class StoredStateTest {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);

@@ -1,4 +1,4 @@
-/// Checks each cell of the tables in `docs/replication-states.md` against running nodes.
+/// Checks each cell of the tables in `docs/design/stored-states.md` against running nodes.
 @NullMarked
 package dev.lockstep.colo.cells;
 

@@ -10,12 +10,12 @@ import java.util.Map;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
-/// Checks that each table cell in `docs/replication-states.md` matches the code.
+/// Checks that each table cell in `docs/design/stored-states.md` matches the code.
 ///
 /// Review any difference, then run with `-Dlockstep.write=true` to accept it.
 class StatesDocumentTest {
     private static final Path DOCUMENT =
-            Path.of("..", "docs", "replication-states.md").toAbsolutePath().normalize();
+            Path.of("..", "docs", "design", "stored-states.md").toAbsolutePath().normalize();
     private static final Nonce NEXT = new Nonce(2, 2);
     private static final Nonce OTHER = new Nonce(3, 3);
     private static final Settings SETTINGS = TestSettings.fixedRole(Settings.Buffers.VOLATILE);
@@ -41,8 +41,8 @@ class StatesDocumentTest {
         return """
             # Stored states and their outcomes
 
-            These tables show what each command does for each state that a node's state file can hold.
-            [Replication concepts](replication-concepts.md) explains the terms.
+            These tables show what `colo primary`, `colo secondary` and `colo failover` do for each state that a state file can hold.
+            [What a node does when it starts](../replication-states.md) covers `colo node`, and [Replication concepts](../replication-concepts.md) explains the terms.
 
             | term | meaning |
             |---|---|

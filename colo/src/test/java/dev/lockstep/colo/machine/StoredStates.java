@@ -4,7 +4,7 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Optional;
 
-/// The possible contents of a disk's state file, named as in `docs/replication-states.md`.
+/// The possible contents of a disk's state file, named as in `docs/design/stored-states.md`.
 public final class StoredStates {
     private static final Nonce GENERATION = new Nonce(1, 1);
 
