@@ -14,10 +14,13 @@
 // Network. With a virtio NIC the guest is 10.0.2.15/24. It answers each byte on a TCP connection with "COUNT PREVIOUS HASH\n".
 // COUNT starts at 1, and PREVIOUS is the HASH of the connection's last reply, so a reply that was rolled back breaks the chain.
 // On port 7000 the hash includes the time stamp counter and differs between the two guests. On port 7001 it is deterministic.
+// Port 7002 sends data without end, and port 7003 discards what it receives. Port 7004 answers each byte with the guest's
+// monotonic clock and its RTC, both in seconds.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/rtc.h>
 #include <net/if.h>
 #include <netinet/tcp.h>
 #include <poll.h>
@@ -30,10 +33,12 @@
 #include <sys/mount.h>
 #include <sys/syscall.h>
 #include <termios.h>
+#include <time.h>
 #include <unistd.h>
 #include <x86intrin.h>
 
-enum { FILES = 48, BLOCK_BYTES = 4096, MAX_BLOCKS = 16, STEP_MS = 50, DIVERGENT_PORT = 7000, DETERMINISTIC_PORT = 7001 };
+enum { FILES = 48, BLOCK_BYTES = 4096, MAX_BLOCKS = 16, STEP_MS = 50 };
+enum { DIVERGENT_PORT = 7000, DETERMINISTIC_PORT, SOURCE_PORT, SINK_PORT, CLOCK_PORT };
 
 static struct {
     char path[16];
@@ -144,7 +149,7 @@ static bool configure_network(void) {
     return configured;
 }
 
-static void serve_connection(int fd, bool divergent) {
+static void serve_hashes(int fd, bool divergent) {
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     char request;
     for (uint32_t count = 1, hash = 0; read(fd, &request, 1) == 1; count++) {
@@ -152,6 +157,23 @@ static void serve_connection(int fd, bool divergent) {
         hash = mix((uint64_t) previous + count + (divergent ? __rdtsc() : 0));
         dprintf(fd, "%u %08x %08x\n", count, previous, hash);
     }
+}
+
+static void serve_clocks(int fd) {
+    int rtc = open("/dev/rtc0", O_RDONLY);
+    struct tm date = {0};
+    struct timespec now;
+    for (char request; read(fd, &request, 1) == 1 && ioctl(rtc, RTC_RD_TIME, &date) == 0;) {
+        clock_gettime(CLOCK_MONOTONIC, &now);
+        dprintf(fd, "%ld.%09ld %ld\n", now.tv_sec, now.tv_nsec, timegm(&date));
+    }
+}
+
+static void serve_connection(int fd, int port) {
+    if (port == SOURCE_PORT) while (write(fd, buffer, sizeof buffer) > 0) continue;
+    else if (port == SINK_PORT) while (read(fd, buffer, sizeof buffer) > 0) continue;
+    else if (port == CLOCK_PORT) serve_clocks(fd);
+    else serve_hashes(fd, port == DIVERGENT_PORT);
 }
 
 // Listens on the port, and serves it in a child process with one more process for each connection.
@@ -164,7 +186,7 @@ static void start_service(int port) {
     for (;;) {
         int fd = accept(listener, NULL, NULL);
         if (fd >= 0 && !fork()) {
-            serve_connection(fd, port == DIVERGENT_PORT);
+            serve_connection(fd, port);
             _exit(0);
         }
         close(fd);
@@ -181,8 +203,7 @@ int main(void) {
     mount("proc", "/proc", "proc", 0, NULL);
     load_modules();
     if (configure_network()) {
-        start_service(DIVERGENT_PORT);
-        start_service(DETERMINISTIC_PORT);
+        for (int port = DIVERGENT_PORT; port <= CLOCK_PORT; port++) start_service(port);
     }
     while (mount("/dev/vda", "/mnt", "ext4", MS_NOATIME, NULL)) usleep(100000);
     for (int n = 0; n < FILES; n++) sprintf(files[n].path, "/mnt/f%d", n);
