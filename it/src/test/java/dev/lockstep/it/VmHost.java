@@ -35,6 +35,13 @@ final class VmHost implements AutoCloseable {
     /// For any one step. An emulated guest on a busy machine is slow.
     static final Duration TIMEOUT = Duration.ofMinutes(2);
 
+    /// Configuration lines with time-outs that do not expire.
+    static final String LONG_TIMEOUTS = """
+            heartbeat-timeout = 120
+            io-timeout = 120
+            guest-timeout = 120
+            """;
+
     private final Path directory;
     private final int listenPort = Ports.free();
     private final int monitorPort = Ports.free();
@@ -68,6 +75,10 @@ final class VmHost implements AutoCloseable {
 
     Path qemuMonitor() {
         return directory.resolve("run/qmp");
+    }
+
+    Qtest qtest() {
+        return new Qtest(directory.resolve("qtest"));
     }
 
     /// Writes the configuration file.
@@ -171,6 +182,15 @@ final class VmHost implements AutoCloseable {
         peer.awaitStatus(status -> status.path("state").asText().equals("standby")
                 && status.path("faultTolerant").asBoolean());
         awaitStatus(status -> status.hasNonNull("checkpoints"));
+    }
+
+    /// Waits until this primary has completed further checkpoints.
+    void awaitCheckpoints(int count) throws IOException, InterruptedException {
+        long goal = awaitStatus(status -> status.hasNonNull("checkpoints"))
+                        .at("/checkpoints/completed")
+                        .asLong()
+                + count;
+        awaitStatus(status -> status.at("/checkpoints/completed").asLong() >= goal);
     }
 
     ProcessHandle qemu() throws IOException, InterruptedException {

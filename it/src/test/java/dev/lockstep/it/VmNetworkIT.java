@@ -2,19 +2,22 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.cli.demo.CountingGuest;
 import dev.lockstep.colo.Closing;
 import dev.lockstep.it.CheckpointTrap.Point;
 import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.PosixFilePermissions;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.FutureTask;
@@ -27,12 +30,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// and a tap device for each host.
 @NeedsRoot
 class VmNetworkIT {
-    private static final String OPTIONS = """
-            heartbeat-timeout = 120
-            io-timeout = 120
-            guest-timeout = 120
-            shutdown-timeout = 0
-            """;
+    private static final String OPTIONS = VmHost.LONG_TIMEOUTS + "shutdown-timeout = 0";
 
     private static final String NETWORK = """
             ip link add br0 address 02:00:00:00:00:01 up type bridge
@@ -129,6 +127,44 @@ class VmNetworkIT {
     }
 
     @Test
+    void a_guest_whose_tap_device_cannot_carry_traffic_is_not_protected() throws Exception {
+        for (VmHost host : List.of(a, b)) {
+            CountingGuest.writeDisk(host.disk());
+            String tap = "tap,id=lan,script=no,downscript=no,ifname=" + (host == a ? "tap-a" : "tap-b");
+            host.embed(
+                    host == a ? b : a,
+                    inNamespace(VmRig.countingGuest("-netdev", tap, "-device", "virtio-net-pci,netdev=lan,romfile=")));
+        }
+        a.execute("vm-failover");
+        a.awaitProtectedBy(b);
+
+        setLink("tap-b down");
+        JsonNode status =
+                a.awaitStatus(it -> it.path("cause").asText().contains("secondary's tap device tap-b is down"));
+        assertEquals("unprotected", status.path("state").asText());
+        setLink("tap-b up nomaster");
+        QmpException refused = assertThrows(QmpException.class, () -> a.execute("vm-protect"));
+        assertTrue(refused.description().contains("tap-b is on no bridge"), refused::description);
+        setLink("tap-b master br0");
+        a.execute("vm-protect");
+
+        // The guest can still move to the host that has a network.
+        setLink("tap-a down");
+        status = a.awaitState("link-down");
+        assertFalse(status.path("faultTolerant").asBoolean());
+        assertTrue(status.path("cause").asText().contains("primary's tap device tap-a is down"), status::toString);
+        a.execute("vm-switchover");
+
+        setLink("tap-a up");
+        setLink("br0 down");
+        b.awaitStatus(it -> it.path("cause").asText().contains("on the bridge br0, which is down"));
+    }
+
+    private void setLink(String arguments) {
+        namespace.run("sh", "-c", "ip link set " + arguments).expectSuccess();
+    }
+
+    @Test
     void a_nic_that_cannot_be_filtered_is_rejected() throws Exception {
         CountingGuest.writeDisk(a.disk());
         a.start(inNamespace(VmRig.countingGuest(
@@ -143,8 +179,7 @@ class VmNetworkIT {
     }
 
     private Path script(String name, String command) throws IOException {
-        Path file = Files.writeString(directory.resolve(name), "#!/bin/sh\nexec " + command + "\n");
-        return Files.setPosixFilePermissions(file, PosixFilePermissions.fromString("rwx------"));
+        return VmRig.script(directory.resolve(name), command);
     }
 
     private void start(VmHost host, String tap) {

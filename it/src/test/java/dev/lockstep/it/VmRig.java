@@ -1,7 +1,10 @@
 package dev.lockstep.it;
 
 import dev.lockstep.cli.demo.CountingGuest;
+import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -19,6 +22,17 @@ final class VmRig {
 
     static String qemu() {
         return ROOT.resolve("bin/qemu-system-x86_64").toString();
+    }
+
+    /// Returns SeaBIOS, which has 256 KiB.
+    static Path bios() {
+        return ROOT.resolveSibling("root/usr/share/seabios/bios-256k.bin");
+    }
+
+    /// Writes a script that replaces itself with a shell command.
+    static Path script(Path file, String command) throws IOException {
+        Files.writeString(file, "#!/bin/sh\nexec " + command + "\n");
+        return Files.setPosixFilePermissions(file, PosixFilePermissions.fromString("rwx------"));
     }
 
     /// Returns the command line of the demo's boot-sector guest.

@@ -129,6 +129,24 @@ class VmSupervisorIT {
     }
 
     @Test
+    void a_device_with_state_on_the_host_is_named() throws Exception {
+        List<String> command = VmRig.countingGuest(
+                "-object", "memory-backend-ram,id=shared,size=1M", "-device", "ivshmem-plain,memdev=shared");
+        boot(command, command);
+        expectUnprotected("the device ivshmem-plain keeps state on this host");
+    }
+
+    /// The script stands for a host on which the same arguments give another CPU, as `-cpu host` can.
+    @Test
+    void a_cpu_feature_that_the_secondary_lacks_is_named() throws Exception {
+        List<String> secondary = new ArrayList<>(VmRig.countingGuest());
+        Path qemu = VmRig.script(directory.resolve("qemu"), VmRig.qemu() + " \"$@\" -cpu qemu64,cx16=off");
+        secondary.set(0, qemu.toString());
+        boot(VmRig.countingGuest(), secondary);
+        expectUnprotected("only the primary's CPU has the features cx16;");
+    }
+
+    @Test
     void a_stream_that_cannot_be_parsed_ends_the_protection_only() throws Exception {
         boot(VmRig.countingGuest(), VmRig.countingGuest());
         a.awaitProtectedBy(b);
@@ -177,10 +195,7 @@ class VmSupervisorIT {
         try (SocketChannel console = SocketChannel.open(UnixDomainSocketAddress.of(a.console()))) {
             InputStream output = Channels.newInputStream(console);
             assertEquals('a', output.read());
-            long before = a.awaitStatus(status -> status.hasNonNull("checkpoints"))
-                    .at("/checkpoints/completed")
-                    .asLong();
-            a.awaitStatus(status -> status.at("/checkpoints/completed").asLong() > before + 2);
+            a.awaitCheckpoints(3);
             console.write(StandardCharsets.US_ASCII.encode("bx"));
             await().atMost(VmHost.TIMEOUT).pollInterval(Duration.ofMillis(1)).until(() -> output.read() == 'b');
             assertEquals("bb", new String(output.readNBytes(2), StandardCharsets.US_ASCII));

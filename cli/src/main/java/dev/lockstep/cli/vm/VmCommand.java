@@ -21,7 +21,10 @@ import picocli.CommandLine.Model.OptionSpec;
             VmStatusCommand.class,
             VmFailoverCommand.class,
             VmSwitchoverCommand.class,
-            VmStartCommand.class
+            VmProtectCommand.class,
+            VmUnprotectCommand.class,
+            VmStartCommand.class,
+            VmStopCommand.class
         },
         footer = {
             "",
@@ -61,6 +64,7 @@ public final class VmCommand implements Callable<Integer> {
 
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: run, status, failover, switchover or start");
+        throw new UsageError(
+                "a command is required: run, status, failover, switchover, protect, unprotect, start or stop");
     }
 }

@@ -32,7 +32,7 @@ import picocli.CommandLine.Spec;
                     + " `lockstep vm failover` once on the host whose disks have the data.",
             "",
             "It needs QEMU 11.1 or later for x86 on both hosts. Each disk becomes a block node with the name of its"
-                    + " export, and a virtio disk unless one of your devices has drive=NAME. The buffers are in memory"
+                    + " export, and a virtio disk unless one of your devices has drive=NAME or the machine has pflash1=NAME. The buffers are in memory"
                     + " unless --buffers names a directory.",
             "",
             "SIGTERM, SIGINT and the monitor's quit move a protected guest to the other host, and power an unprotected"
@@ -84,7 +84,7 @@ final class VmRunCommand implements Callable<Integer> {
     @Option(
             names = "--shutdown-timeout",
             paramLabel = "SECONDS",
-            description = "How long an unprotected guest has to power off when this process stops. Default: 60.")
+            description = "How long the guest has to power off before it is killed. Default: 60.")
     private Duration shutdownTimeout = Duration.ofMinutes(1);
 
     @Option(

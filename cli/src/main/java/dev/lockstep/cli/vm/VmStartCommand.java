@@ -11,7 +11,7 @@ import picocli.CommandLine.Mixin;
 /// `lockstep vm start`.
 @Command(
         name = "start",
-        description = "Boot a guest that has powered itself off. Run it on the primary.",
+        description = "Boot a guest that is powered off. Run it on the primary.",
         footer = {"", "Example:", "  lockstep vm start vm1"})
 final class VmStartCommand implements Callable<Integer> {
     @Mixin

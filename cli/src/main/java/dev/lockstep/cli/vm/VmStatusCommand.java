@@ -21,7 +21,7 @@ import picocli.CommandLine.Option;
         description = {
             "Show whether the guest is protected, its checkpoints and its sockets.",
             "",
-            "The states are protected, protecting, unprotected and suspended on the primary, standby and loading"
+            "The states are protected, protecting, unprotected, link-down and suspended on the primary, standby and loading"
                     + " on the secondary, and shut-off and waiting on a host without a QEMU. `lockstep colo status` shows the disks."
         },
         footer = {
@@ -86,6 +86,13 @@ final class VmStatusCommand implements Callable<Integer> {
                         status.path("role").asText(),
                         status.path("state").asText()));
         add(lines, "cause", status.path("cause").asText(""));
+        if (status.hasNonNull("retryMs")) {
+            add(
+                    lines,
+                    "retry",
+                    "in %d s, or after `lockstep vm protect`"
+                            .formatted(Math.ceilDiv(status.path("retryMs").asLong(), 1000)));
+        }
         JsonNode checkpoints = status.path("checkpoints");
         if (checkpoints.isObject()) {
             String rate = checkpoints.path("perSecond").asDouble() > 0

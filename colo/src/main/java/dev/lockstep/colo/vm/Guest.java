@@ -1,13 +1,16 @@
 package dev.lockstep.colo.vm;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -23,16 +26,28 @@ final class Guest implements AutoCloseable {
     /// The poll interval during a takeover, for conditions that have no event.
     static final long POLL_NANOS = 1_000_000;
 
+    // The members that the primary's description has beside those of its command line.
+    private static final String HARDWARE = "hardware";
+    private static final String FLASH_BYTES = "flash-bytes";
+    private static final String BRIDGED_TAPS = "bridged-taps";
+
     private final SupervisedNode node;
     private final QemuCommand command;
     private final RunDirectory directory;
     private final Qemu qemu;
     private final QemuMigration migration;
+    private final TapDevices taps;
     private final boolean booted;
     private final boolean buffersOutput;
 
     /// Null only while the guest starts.
     private volatile @Nullable GuestNetwork network;
+
+    /// Null while the guest starts, and for a QEMU that is too old.
+    private volatile @Nullable Hardware hardware;
+
+    /// How many tap devices must be on a bridge: as many as the primary had when this standby guest started.
+    private volatile int bridgedTaps;
 
     private volatile Runnable onOutput = () -> {};
     private volatile boolean active;
@@ -48,6 +63,7 @@ final class Guest implements AutoCloseable {
         qemu = new Qemu(
                 command.complete(node.exports(), directory, standby), directory.control(), options.guestTimeout());
         migration = new QemuMigration(qemu, options.checkpointInterval());
+        taps = new TapDevices(qemu.pid());
     }
 
     /// Starts QEMU. It boots the guest or, as the standby, listens for the migration stream.
@@ -57,10 +73,18 @@ final class Guest implements AutoCloseable {
         Guest guest = new Guest(node, command, directory, options, standby);
         try {
             guest.network = GuestNetwork.attach(guest.qemu, directory.sockets(), standby, guest.new Output());
+            guest.taps.start();
+            guest.hardware = command.isSupported() ? Hardware.query(guest.qemu) : null;
             if (standby) {
                 guest.enableColo();
                 guest.migration.receive(directory.migration());
             } else {
+                for (String file : LocalState.flashFiles(guest.qemu, guest.disks())) {
+                    LOG.warn(
+                            "{}: the flash {} is replicated only while the guest is protected; make it a disk of the pair to replicate it always",
+                            node.name(),
+                            file);
+                }
                 guest.publish();
                 JsonNode _ = guest.qemu.execute("cont");
             }
@@ -126,7 +150,54 @@ final class Guest implements AutoCloseable {
     /// Checks that this QEMU can replicate its guest, and enables COLO.
     void enableColo() throws IOException, InterruptedException {
         command.requireSupported();
-        migration.enable(node.exports().stream().map(NbdUri::export).toList());
+        migration.enable(disks());
+    }
+
+    private List<String> disks() {
+        return node.exports().stream().map(NbdUri::export).toList();
+    }
+
+    /// Returns what a standby guest has to match, for [#requireSame].
+    ObjectNode describe() throws IOException, InterruptedException {
+        return command.describe()
+                .put(FLASH_BYTES, flashBytes())
+                .put(BRIDGED_TAPS, taps.countBridged())
+                .set(HARDWARE, Objects.requireNonNull(hardware).description());
+    }
+
+    /// Rejects a primary whose guest this standby guest cannot continue, although the command lines match.
+    void requireSame(JsonNode primary) throws IOException, InterruptedException {
+        Objects.requireNonNull(hardware).requireSame(primary.path(HARDWARE));
+        long theirs = primary.path(FLASH_BYTES).asLong();
+        long ours = flashBytes();
+        if (theirs != ours) {
+            throw new Unsupported(
+                    primary.has(FLASH_BYTES)
+                            ? "the writable flash has %d bytes on the primary and %d on the secondary; use files of the same size"
+                                    .formatted(theirs, ours)
+                            : "the primary does not replicate the guest's flash; upgrade Lockstep on the primary");
+        }
+        bridgedTaps = primary.path(BRIDGED_TAPS).asInt();
+        Optional<String> fault = networkFault();
+        if (fault.isPresent()) {
+            throw new Unsupported(fault.get());
+        }
+    }
+
+    private long flashBytes() throws IOException, InterruptedException {
+        return Flash.findChips(qemu).stream().mapToLong(Flash.Chip::bytes).sum();
+    }
+
+    /// Returns the flash for a new migration stream.
+    Flash newFlash() throws IOException, InterruptedException {
+        Flash flash = new Flash(qemu.pid(), Flash.findChips(qemu));
+        flash.requireAccess();
+        return flash;
+    }
+
+    /// Returns why the guest is cut off from its network, or would be after a takeover.
+    Optional<String> networkFault() {
+        return taps.fault(active ? 0 : bridgedTaps).map((active ? "the primary's " : "the secondary's ")::concat);
     }
 
     Qemu qemu() {
@@ -149,6 +220,17 @@ final class Guest implements AutoCloseable {
     /// Whether the guest was booted on this host.
     boolean isBooted() {
         return booted;
+    }
+
+    /// Asks the guest to power off. It does not wait for QEMU, which may be sending a checkpoint.
+    void pressPowerButton() {
+        Thread.ofVirtual().name("vm-powerdown").start(() -> {
+            try {
+                JsonNode _ = qemu.execute("system_powerdown");
+            } catch (IOException | InterruptedException e) {
+                LOG.debug("QEMU has not confirmed system_powerdown: {}", e.toString());
+            }
+        });
     }
 
     /// Returns the link to the serial console; null if the user's arguments define the console.
@@ -189,6 +271,7 @@ final class Guest implements AutoCloseable {
     /// Kills QEMU, and removes its sockets.
     @Override
     public void close() throws IOException {
+        taps.close();
         qemu.close();
         withNetwork(GuestNetwork::close);
         directory.clear();

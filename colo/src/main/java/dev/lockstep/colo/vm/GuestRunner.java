@@ -1,7 +1,6 @@
 package dev.lockstep.colo.vm;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
@@ -13,11 +12,13 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.slf4j.event.Level;
 
 /// Owns this host's guest and its migration stream. It observes them for the [Policy], and carries out the
 /// policy's decisions.
@@ -32,8 +33,8 @@ final class GuestRunner {
     /// The delay before protection is attempted again with a configuration that was rejected.
     private static final Duration UNSUPPORTED_RETRY = Duration.ofSeconds(10);
 
-    /// The limit of the delay, which doubles while attempts fail after they have begun to copy the memory.
-    private static final Duration RETRY_MAX = Duration.ofMinutes(10);
+    /// The size from which a checkpoint may have congested the link, and so have ended the pair's session.
+    private static final long LARGE_CHECKPOINT_BYTES = 4 << 20;
 
     private final SupervisedNode node;
     private final VmOptions options;
@@ -41,9 +42,8 @@ final class GuestRunner {
     private final RunDirectory directory;
     private final PeerSupervisor peer;
     private final Consumer<CheckpointLog.Sample> samples;
-    private final StallTimer qemuTimer = new StallTimer();
-    private final StallTimer streamTimer = new StallTimer();
-    private final StallTimer shutdownTimer = new StallTimer();
+    private final Watchdog watchdog;
+    private final AtomicLong endedProtections = new AtomicLong();
 
     private volatile @Nullable Guest guest;
     private volatile @Nullable Sender sender;
@@ -52,10 +52,11 @@ final class GuestRunner {
     private volatile boolean frozen;
     private volatile boolean poweredOn = true;
     private volatile boolean stopping;
-    private volatile long retryNanos = System.nanoTime();
+    private volatile boolean protectionWanted = true;
+    private volatile Backoff backoff = Backoff.none(System.nanoTime());
 
-    /// The session in which protection failed. The delay does not apply to a later one.
-    private volatile Optional<Nonce> failedSession = Optional.empty();
+    /// Whether the guest is to be killed without waiting for it to power off.
+    private volatile boolean forcedOff;
 
     /// Why the last guest or the last protection has ended; null if that was no failure.
     private volatile @Nullable String problem;
@@ -63,8 +64,11 @@ final class GuestRunner {
     /// Secondary: why the last standby guest cannot work with this configuration.
     private volatile Optional<String> unsupported = Optional.empty();
 
-    private Duration retryDelay = Duration.ZERO;
-    private boolean poweringDown;
+    /// Whether the last guest was killed because it had not powered off.
+    private volatile boolean killedOnShutdown;
+
+    /// Runs since the guest was asked to power off; null before that.
+    private @Nullable StallTimer shutdownTimer;
 
     /// @param samples receives each checkpoint of the primary, and must not block
     GuestRunner(
@@ -79,6 +83,7 @@ final class GuestRunner {
         this.command = command;
         this.peer = peer;
         this.samples = samples;
+        watchdog = new Watchdog(node, options);
         directory = RunDirectory.create(options.directory());
     }
 
@@ -93,11 +98,8 @@ final class GuestRunner {
                         && current != null
                         && current.qemu().isPoweredOff());
         ReplicaState storage = node.state();
-        boolean retryDue = now - retryNanos >= 0
-                || failedSession
-                        .filter(it -> !storage.session().equals(Optional.of(it)))
-                        .isPresent();
-        return new Situation(storage, now, state, protection, on, stopping, retryDue);
+        boolean retryDue = backoff.remaining(now, storage.session()).isZero();
+        return new Situation(storage, now, state, protection, on, protectionWanted, stopping, retryDue);
     }
 
     private GuestState stateOf(Guest current) {
@@ -125,21 +127,17 @@ final class GuestRunner {
                 && stream.protection().established();
     }
 
-    /// Detects a QEMU or a migration stream that makes no progress.
-    ///
-    /// QEMU does not answer while it waits for its disks or sends a checkpoint, so neither counts as hanging.
-    /// A stream that the secondary does not read is closed, after which a healthy QEMU answers again.
+    /// Checks QEMU, its migration stream and a standby guest's network.
     void watch() throws InterruptedException {
         Guest current = guest;
-        Sender stream = sender;
-        long now = System.nanoTime();
-        boolean busy = suspended || node.hasRequests() || (stream != null && stream.isWriting());
-        frozen = qemuTimer.isStalled(
-                current == null || busy ? now : current.qemu().answeredNanos(), options.guestTimeout());
-        Duration limit = options.guestTimeout()
-                .plus(stream != null && stream.isIdle() ? options.checkpointInterval() : Duration.ZERO);
-        if (streamTimer.isStalled(stream == null ? now : stream.progress(), limit) && stream != null) {
-            stream.close("the migration stream made no progress for %d s".formatted(limit.toSeconds()));
+        Relay incoming = relay;
+        frozen = watchdog.isFrozen(suspended ? null : current, sender, incoming);
+        watchdog.checkStream(sender);
+        if (current != null && incoming != null && !incoming.isEnded()) {
+            current.networkFault().ifPresent(incoming::reject);
+        }
+        if (node.state().role() == Role.SECONDARY) {
+            protectionWanted = true;
         }
     }
 
@@ -173,6 +171,7 @@ final class GuestRunner {
             return;
         }
         LOG.info("{}: booting the guest", node.name());
+        forcedOff = false;
         guest = Guest.start(node, command, directory, options, false);
         problem = null;
     }
@@ -214,6 +213,7 @@ final class GuestRunner {
         relay = null;
         suspended = false;
         frozen = false;
+        shutdownTimer = null;
     }
 
     /// Kills QEMU, and waits up to the guest time-out for its connections and requests to end.
@@ -240,17 +240,19 @@ final class GuestRunner {
     }
 
     private void noteExit(Guest ending) throws InterruptedException {
-        retryAfter(Duration.ZERO, Optional.empty());
+        backoff = Backoff.none(System.nanoTime());
         Qemu qemu = ending.qemu();
         boolean exited = qemu.hasExited() || qemu.isTerminating();
         if (ending.isActive() && qemu.isPoweredOff()) {
-            poweredOn = stopping;
+            if (!stopping) {
+                poweredOn = false;
+            }
             problem = null;
         } else if (exited || frozen) {
             problem = (ending.isActive() ? "QEMU " : "the standby QEMU ")
                     + (exited ? qemu.describeExit() : "does not answer");
             LOG.warn("{}: {}", node.name(), problem);
-            retryAfter(RETRY, Optional.empty());
+            backoff = backoff.fixed(System.nanoTime(), RETRY, Optional.empty());
         }
     }
 
@@ -298,34 +300,42 @@ final class GuestRunner {
                 LOG.debug("QEMU has not left COLO: {}", e.getMessage());
                 return;
             }
-            IOException cause = stream.cause();
-            problem = cause.getMessage();
-            Situation.Protection ended = stream.protection();
-            Duration least = cause instanceof Unsupported ? UNSUPPORTED_RETRY : RETRY;
-            // Each copy of the memory slows or pauses the guest.
-            boolean repeated =
-                    stream.isStreaming() && !ended.established() && failedSession.equals(Optional.of(ended.session()));
-            long doubled = Math.clamp(2 * retryDelay.toMillis(), least.toMillis(), RETRY_MAX.toMillis());
-            retryAfter(repeated ? Duration.ofMillis(doubled) : least, Optional.of(ended.session()));
+            if (protectionWanted && poweredOn) {
+                problem = stream.cause().getMessage();
+                backoff = backoffAfter(stream);
+            }
         }
+        endedProtections.incrementAndGet();
         sender = null;
     }
 
+    /// Each copy of the memory slows or pauses the guest, so the delay grows unless the copy is not to blame.
+    private Backoff backoffAfter(Sender stream) {
+        long now = System.nanoTime();
+        Situation.Protection ended = stream.protection();
+        Duration least = stream.cause() instanceof Unsupported ? UNSUPPORTED_RETRY : RETRY;
+        boolean hostLost = ended.established()
+                && !Policy.isInSession(node.state(), ended)
+                && stream.unfinishedBytes() < LARGE_CHECKPOINT_BYTES;
+        return stream.isStreaming() && !hostLost
+                ? backoff.doubled(now, least, stream.protectedTime())
+                : backoff.fixed(now, least, Optional.of(ended.session()));
+    }
+
     private void powerDown() throws IOException, InterruptedException {
-        if (!poweringDown) {
-            poweringDown = true;
-            LOG.warn(
-                    "{}: no standby guest can take over; waiting up to {} s for the guest to power off",
-                    node.name(),
-                    options.shutdownTimeout().toSeconds());
-            try {
-                JsonNode _ = requireGuest().qemu().execute("system_powerdown");
-            } catch (IOException e) {
-                LOG.warn("{}: cannot ask the guest to power off: {}", node.name(), e.getMessage());
-            }
-        } else if (shutdownTimer.isStalled(0, options.shutdownTimeout())) {
+        if (forcedOff || (shutdownTimer != null && shutdownTimer.isStalled(0, options.shutdownTimeout()))) {
             LOG.warn("{}: the guest has not powered off, and is killed", node.name());
+            killedOnShutdown = true;
             endGuest();
+        } else if (shutdownTimer == null) {
+            shutdownTimer = new StallTimer();
+            LOG.atLevel(poweredOn ? Level.WARN : Level.INFO)
+                    .log(
+                            "{}: {}waiting up to {} s for the guest to power off",
+                            node.name(),
+                            poweredOn ? "no standby guest can take over; " : "",
+                            options.shutdownTimeout().toSeconds());
+            requireGuest().pressPowerButton();
         }
     }
 
@@ -338,15 +348,13 @@ final class GuestRunner {
         }
         node.order(Order.Supervise.START_STANDBY);
         poweredOn = true;
+        forcedOff = false;
         try {
             command.requireSame(primary);
             Guest standby = Guest.start(node, command, directory, options, true);
             guest = standby;
-            Relay started = new Relay(
-                    node,
-                    directory.migration(),
-                    options.guestTimeout(),
-                    standby.migration().standbyPreparation());
+            standby.requireSame(primary);
+            Relay started = new Relay(node, standby, options.guestTimeout());
             relay = started;
             problem = null;
             unsupported = Optional.empty();
@@ -357,12 +365,6 @@ final class GuestRunner {
             unsupported = Optional.of("the secondary cannot run a standby guest: " + e.getMessage());
             throw e;
         }
-    }
-
-    private void retryAfter(Duration delay, Optional<Nonce> session) {
-        retryDelay = delay;
-        failedSession = session;
-        retryNanos = System.nanoTime() + delay.toNanos();
     }
 
     private Guest requireGuest() {
@@ -401,6 +403,39 @@ final class GuestRunner {
     /// Sets whether the guest is to run. Any thread.
     void setPower(boolean on) {
         poweredOn = on;
+    }
+
+    /// Makes the policy power the guest off. Any thread.
+    ///
+    /// @param force whether to kill it at once
+    void powerOff(boolean force) {
+        killedOnShutdown = false;
+        poweredOn = false;
+        if (force) {
+            forcedOff = true;
+        }
+    }
+
+    /// Whether the guest was killed since [#powerOff]. Any thread.
+    boolean wasKilled() {
+        return killedOnShutdown;
+    }
+
+    /// Sets whether the guest is to be protected, and cancels the delay after a failure. Any thread.
+    void setProtection(boolean wanted) {
+        backoff = Backoff.none(System.nanoTime());
+        problem = null;
+        protectionWanted = wanted;
+    }
+
+    /// Returns the number of attempts to protect the guest that have ended. Any thread.
+    long endedProtections() {
+        return endedProtections.get();
+    }
+
+    /// Returns the time until the guest may be protected again. Any thread.
+    Duration retryDelay() {
+        return backoff.remaining(System.nanoTime(), node.state().session());
     }
 
     /// Makes the policy move the guest to the peer, or power it off. Any thread.

@@ -15,8 +15,12 @@ import java.util.Optional;
 
 /// The requests of the primary's supervisor to the secondary's. Each uses a new connection to the peer's
 /// monitor, under the pair's TLS. Thread-safe.
-record PeerSupervisor(Peer peer, QemuCommand command, Duration timeout) {
+record PeerSupervisor(Peer peer, Duration timeout) {
     static final String STREAM = "vm-stream";
+
+    /// The stream of a guest with writable flash. Release 6276c36c could not relay it, and rejects this name.
+    static final String FLASH_STREAM = "vm-stream-with-flash";
+
     static final String DISCARD = "vm-discard-standby";
     static final String POWER = "vm-set-power";
     static final String STATUS = "vm-status";
@@ -25,14 +29,20 @@ record PeerSupervisor(Peer peer, QemuCommand command, Duration timeout) {
     static final String UNSUPPORTED = "unsupported";
 
     /// Has the secondary start a standby guest, and returns the migration stream to it.
-    ByteChannel openStream() throws IOException {
+    ///
+    /// @param guest the result of [Guest#describe]
+    ByteChannel openStream(ObjectNode guest, boolean withFlash) throws IOException {
         try {
-            return QmpTunnel.open(
-                    peer.monitor(), peer.tls().client(peer.monitor()), STREAM, command.describe(), Qemu.START_TIMEOUT);
+            String name = withFlash ? FLASH_STREAM : STREAM;
+            return QmpTunnel.open(peer.monitor(), peer.tls().client(peer.monitor()), name, guest, Qemu.START_TIMEOUT);
         } catch (QmpException e) {
-            throw e.errorClass() == ErrorClass.COMMAND_NOT_FOUND
-                    ? new Unsupported("the secondary has no supervisor; run `lockstep vm` on both hosts")
-                    : new IOException("the secondary did not start a standby guest: " + e.description(), e);
+            if (e.errorClass() != ErrorClass.COMMAND_NOT_FOUND) {
+                throw new IOException("the secondary did not start a standby guest: " + e.description(), e);
+            }
+            throw new Unsupported(
+                    withFlash
+                            ? "the secondary cannot replicate flash; run this version of `lockstep vm` on both hosts"
+                            : "the secondary has no supervisor; run `lockstep vm` on both hosts");
         }
     }
 

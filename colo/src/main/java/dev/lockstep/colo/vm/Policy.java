@@ -111,7 +111,12 @@ public final class Policy {
         if (guest == GuestState.SUSPENDED) {
             return Decision.RESUME;
         }
-        return now.protection().map(it -> ofProtection(now, it)).orElseGet(() -> unprotected(now));
+        Decision next = now.protection().map(it -> ofProtection(now, it)).orElseGet(() -> unprotected(now));
+        // A guest that shuts down still writes, and stays protected meanwhile.
+        boolean shutsDown =
+                !now.poweredOn() || (now.stopping() && now.protection().isEmpty());
+        boolean free = guest == GuestState.FROZEN || (guest == GuestState.ACTIVE && next == Decision.WAIT);
+        return shutsDown && free ? Decision.POWER_DOWN : next;
     }
 
     /// Whether the peer cannot have been promoted yet, so that the claim at the arbiter may complete first.
@@ -125,10 +130,8 @@ public final class Policy {
 
     /// Whether the standby guest continues in place of one that has crashed, hangs or is parked.
     private static boolean handsOver(Situation now, Protection protection) {
-        boolean lost = (now.guest() == GuestState.EXITED && now.poweredOn())
-                || now.guest() == GuestState.FROZEN
-                || protection.stream() == StreamState.PARKED;
-        return lost
+        boolean lost = now.poweredOn() && (now.guest() == GuestState.EXITED || now.guest() == GuestState.FROZEN);
+        return (lost || protection.stream() == StreamState.PARKED)
                 && protection.established()
                 && protection.stream() != StreamState.DISCARDED
                 && isInSession(now.node(), protection);
@@ -138,10 +141,13 @@ public final class Policy {
         ReplicaState node = now.node();
         return switch (protection.stream()) {
             case OPEN, PARKED -> {
-                if (!isInSession(node, protection) || (now.stopping() && !protection.established())) {
+                boolean leaving = now.stopping() || !now.poweredOn();
+                if (!isInSession(node, protection)
+                        || !now.protectionWanted()
+                        || (leaving && !protection.established())) {
                     yield Decision.CLOSE_STREAM;
                 }
-                yield now.stopping() ? Decision.SWITCH_OVER : emptyBuffers(node);
+                yield now.stopping() && now.poweredOn() ? Decision.SWITCH_OVER : emptyBuffers(node);
             }
             case INTERRUPTED, ENDED -> {
                 if (isStandbyOutdated(node, protection)) {
@@ -159,15 +165,13 @@ public final class Policy {
 
     private static Decision unprotected(Situation now) {
         ReplicaState node = now.node();
-        if (now.stopping()) {
-            return Decision.POWER_DOWN;
-        }
         if (now.guest() == GuestState.NONE) {
             boolean serves = Acknowledgement.of(node) != Acknowledgement.HOLD;
             return serves && now.poweredOn() && now.retryDue() ? Decision.BOOT : emptyBuffers(node);
         }
         boolean ready = now.guest() == GuestState.ACTIVE && node.state() == State.RUNNING && node.isIdle();
-        return ready && now.retryDue() ? Decision.PROTECT : emptyBuffers(node);
+        boolean wanted = now.protectionWanted() && now.poweredOn() && !now.stopping();
+        return ready && wanted && now.retryDue() ? Decision.PROTECT : emptyBuffers(node);
     }
 
     private static Decision emptyBuffers(ReplicaState node) {

@@ -10,6 +10,7 @@ import dev.lockstep.qmp.QmpClient;
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
@@ -159,8 +160,20 @@ final class Qemu implements Queries, AutoCloseable {
         return execute(command, Json.object());
     }
 
+    /// Runs a command of the human monitor, and returns its output.
+    String executeHuman(String commandLine) throws IOException, InterruptedException {
+        return execute("human-monitor-command", Json.object().put("command-line", commandLine))
+                .asText();
+    }
+
     long pid() {
         return process.pid();
+    }
+
+    /// Returns the size of the process's resident memory.
+    long residentPages() throws IOException {
+        return Long.parseLong(
+                Files.readString(Path.of("/proc/%d/statm".formatted(pid()))).split(" ", -1)[1]);
     }
 
     /// Whether the monitor has closed, which it does when the process ends. All events have been seen by then.

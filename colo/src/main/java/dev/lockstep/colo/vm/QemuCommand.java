@@ -97,6 +97,11 @@ final class QemuCommand {
         }
     }
 
+    /// Whether QEMU is recent enough for COLO.
+    boolean isSupported() {
+        return supported;
+    }
+
     /// Rejects a QEMU that is too old for COLO.
     void requireSupported() throws Unsupported {
         if (!supported) {
@@ -181,9 +186,10 @@ final class QemuCommand {
         return all;
     }
 
-    /// Whether one of the user's devices has this disk.
+    /// Whether one of the user's devices or flash chips has this disk.
     private boolean attaches(String disk) {
-        Pattern drive = Pattern.compile("(?:,drive=|\"drive\"\\s*:\\s*\")" + Pattern.quote(disk) + "(?:[,\"]|$)");
+        Pattern drive = Pattern.compile(
+                "(?:,drive=|(?:^|,)pflash[01]=|\"drive\"\\s*:\\s*\")" + Pattern.quote(disk) + "(?:[,\"]|$)");
         return words.stream().anyMatch(word -> drive.matcher(word).find());
     }
 

@@ -38,7 +38,7 @@ record QemuMigration(Qemu qemu, Duration interval) {
         if (!target.equals("x86_64") && !target.equals("i386")) {
             throw new Unsupported("only x86 guests can be protected, and this QEMU emulates " + target);
         }
-        requireReplicatedDisks(disks);
+        LocalState.requireNone(qemu, disks);
         for (JsonNode capability : qemu.execute("query-migrate-capabilities")) {
             String name = capability.path("capability").asText();
             if (capability.path("state").asBoolean() && !REQUIRED.contains(name) && !HARMLESS.contains(name)) {
@@ -65,20 +65,6 @@ record QemuMigration(Qemu qemu, Duration interval) {
         }
     }
 
-    /// Flash is exempt, because its content migrates with the memory.
-    private void requireReplicatedDisks(List<String> disks) throws IOException, InterruptedException {
-        for (JsonNode device : qemu.execute("query-block")) {
-            JsonNode medium = device.path("inserted");
-            if (!medium.path("ro").asBoolean(true)
-                    && !disks.contains(medium.path("node-name").asText())
-                    && !device.path("qdev").asText().contains("system.flash")) {
-                throw new Unsupported(
-                        "the guest can write to %s, which is not a disk of the pair; add it with --disk, or make it read-only"
-                                .formatted(medium.path("file").asText()));
-            }
-        }
-    }
-
     /// Whether the guest has to be paused while its memory is first copied.
     ///
     /// Under TCG, QEMU 11.1 does not write-protect pages again if a scan of its dirty log finds only pages
@@ -88,9 +74,9 @@ record QemuMigration(Qemu qemu, Duration interval) {
         return isEmulated();
     }
 
-    /// Returns what has to run on a standby QEMU before each checkpoint.
-    Actor.Work standbyPreparation() throws IOException, InterruptedException {
-        return isEmulated() ? this::dropTranslatedCode : () -> {};
+    /// Returns what pauses a standby guest after it has loaded a checkpoint. Its work would be discarded.
+    Actor.Work standbyPause() throws IOException, InterruptedException {
+        return isEmulated() ? this::dropTranslatedCode : () -> qemu.execute("stop");
     }
 
     private boolean isEmulated() throws IOException, InterruptedException {
@@ -103,8 +89,7 @@ record QemuMigration(Qemu qemu, Duration interval) {
     /// the checkpoint has replaced. Only `loadvm` empties it, even if it then fails, as it does here.
     /// COLO cannot start from the state in which `loadvm` leaves the guest.
     private void dropTranslatedCode() throws IOException, InterruptedException {
-        JsonNode _ = qemu.execute(
-                "human-monitor-command", Json.object().put("command-line", "loadvm lockstep-no-such-snapshot"));
+        String _ = qemu.executeHuman("loadvm lockstep-no-such-snapshot");
         JsonNode _ = qemu.execute("cont");
         JsonNode _ = qemu.execute("stop");
     }

@@ -41,7 +41,7 @@ import org.jspecify.annotations.Nullable;
 /// The primary's end of one migration stream, from the start of the standby guest until it is discarded.
 ///
 /// It copies the stream between QEMU and the peer's [Relay], orders the checkpoint of the disks when the
-/// guest has stopped, and releases the guest's output when a checkpoint has been loaded. It has a platform
+/// memory is on its way, and releases the guest's output when a checkpoint has been loaded. It has a platform
 /// thread for each direction. Its methods are called from any thread, and do not block unless they say so.
 final class Sender {
     /// The shortest time for which the guest runs between two checkpoints.
@@ -58,13 +58,14 @@ final class Sender {
     private final Queue<Channel> channels = new ConcurrentLinkedQueue<>();
     private final AtomicReference<@Nullable IOException> end = new AtomicReference<>();
     private final AtomicBoolean discarding = new AtomicBoolean();
-    private final AtomicLong sentBytes = new AtomicLong();
+    private final AtomicLong reports = new AtomicLong();
     private final Thread thread = Thread.ofPlatform().daemon().name("vm-send").unstarted(this::run);
 
     private volatile long endedNanos;
     private volatile boolean streaming;
     private volatile boolean paused;
-    private volatile boolean writing;
+    private volatile @Nullable StreamCursor cursor;
+
     /// Whether the standby QEMU has loaded the first copy.
     private volatile boolean ready;
 
@@ -76,10 +77,17 @@ final class Sender {
 
     private volatile @Nullable Thread returnThread;
 
-    /// Whether the standby guest has stopped, so that QEMU's next message is `VMSTATE_SEND`.
-    private volatile boolean replied;
+    /// Whether QEMU has begun a checkpoint and not sent all of it yet.
+    private volatile boolean sending;
+
+    /// When the last checkpoint began.
+    private volatile long beginNanos;
+
+    /// The bytes that had been sent when the standby QEMU last loaded the first copy or a checkpoint.
+    private volatile long loadedBytes;
 
     private volatile boolean established;
+    private volatile long establishedNanos;
     private volatile boolean parking;
     private volatile boolean parked;
     private volatile boolean discarded;
@@ -121,14 +129,17 @@ final class Sender {
             if (!guest.qemu().execute("query-status").path("running").asBoolean()) {
                 throw new IOException("the guest is paused");
             }
-            ByteChannel relay = keep(peer.openStream());
+            Flash flash = guest.newFlash();
+            ByteChannel relay = keep(peer.openStream(guest.describe(), !flash.isEmpty()));
             SocketChannel qemu = keep(connectQemu());
+            StreamCursor stream = new StreamCursor(qemu, relay);
+            cursor = stream;
             returnThread = Thread.ofPlatform()
                     .daemon()
                     .name("vm-send-return")
                     .start(() -> guard(() -> copyReturn(relay, qemu)));
             Thread.ofVirtual().name("vm-checkpoints").start(() -> guard(this::triggerCheckpoints));
-            copy(new StreamCursor(qemu, relay));
+            copy(stream, flash);
         } catch (IOException | InterruptedException | RuntimeException e) {
             fail(e);
         }
@@ -149,49 +160,57 @@ final class Sender {
         }
     }
 
-    /// The two QEMUs take turns, so the position in the protocol is known without parsing this direction.
-    private void copy(StreamCursor stream) throws IOException {
+    /// The order for the disks starts the pair's I/O time-out. It is given when QEMU has produced the whole
+    /// checkpoint, so that neither a large one nor a QEMU that hangs costs the disks their replica.
+    private void copy(StreamCursor stream, Flash flash) throws IOException {
+        stream.skipUntil(() -> ready);
         while (true) {
-            int bytes = stream.await(1);
-            writing = true;
+            int _ = stream.await(1);
             idle = false;
-            if (replied) {
-                replied = false;
-                guest.holdOutput();
-                node.submit(Order.Supervise.CHECKPOINT_WITH_MEMORY);
-            }
-            sentBytes.addAndGet(bytes);
-            stream.skip(bytes);
-            stream.flush();
-            writing = false;
+            beginNanos = System.nanoTime();
+            sending = true;
+            CheckpointParser.readUpToLastByte(stream);
+            stream.insert(flash.readChanges());
+            sending = false;
+            guest.holdOutput();
+            node.submit(Order.Supervise.CHECKPOINT_WITH_MEMORY);
+            stream.skip(1);
         }
+    }
+
+    private long sentBytes() {
+        StreamCursor stream = cursor;
+        return stream == null ? 0 : stream.writtenBytes();
     }
 
     private void copyReturn(ByteChannel relay, SocketChannel qemu) throws IOException {
         DataInputStream messages = new DataInputStream(new BufferedInputStream(Channels.newInputStream(relay)));
-        long bytesBefore = 0;
         Duration storageWait = Duration.ZERO;
         while (true) {
             int header = messages.readInt();
             if (header == Relay.REPORT) {
                 storageWait = Duration.of(messages.readInt(), ChronoUnit.MICROS);
+                reports.incrementAndGet();
                 continue;
             }
             if (ColoMessage.CHECKPOINT_READY.is(header)) {
+                loadedBytes = sentBytes();
                 ready = true;
-            } else if (ColoMessage.CHECKPOINT_REPLY.is(header)) {
-                bytesBefore = sentBytes.get();
-                replied = true;
             } else if (ColoMessage.VMSTATE_LOADED.is(header)) {
+                long bytes = unfinishedBytes();
+                loadedBytes = sentBytes();
                 checkpointWanted = false;
-                established = true;
+                if (!established) {
+                    establishedNanos = System.nanoTime();
+                    established = true;
+                }
                 idle = true;
                 guest.releaseOutput();
                 if (parking) {
                     parked = true;
                     return;
                 }
-                loaded.set(new CheckpointLog.Sample(Duration.ZERO, storageWait, sentBytes.get() - bytesBefore));
+                loaded.set(new CheckpointLog.Sample(Duration.ZERO, storageWait, bytes));
             }
             byte[] data = messages.readNBytes(header >>> Short.SIZE == 0 ? 0 : header & 0xffff);
             StreamCursor.write(
@@ -295,7 +314,23 @@ final class Sender {
         if (!streaming || isEnded()) {
             return System.nanoTime();
         }
-        return idle ? ~sentBytes.get() : sentBytes.get();
+        long steps = sentBytes() + reports.get();
+        return idle ? ~steps : steps;
+    }
+
+    /// Returns when the checkpoint began that QEMU is sending; the present time if there is none.
+    long sendingSinceNanos() {
+        return sending && !isEnded() ? beginNanos : System.nanoTime();
+    }
+
+    /// Returns how much has been sent of the first copy or the checkpoint that is not loaded yet.
+    long unfinishedBytes() {
+        return sentBytes() - loadedBytes;
+    }
+
+    /// Returns for how long an ended stream has protected the guest.
+    Duration protectedTime() {
+        return Duration.ofNanos(established ? endedNanos - establishedNanos : 0);
     }
 
     /// Whether the stream may be silent for a whole checkpoint interval.
@@ -305,7 +340,8 @@ final class Sender {
 
     /// Whether data is being sent to the secondary, for which QEMU may be waiting.
     boolean isWriting() {
-        return writing && !isEnded();
+        StreamCursor stream = cursor;
+        return stream != null && stream.isWriting() && !isEnded();
     }
 
     /// Whether both hosts have accepted the guest, and QEMU has begun to send it.
@@ -341,7 +377,12 @@ final class Sender {
 
     /// Ends the stream, and waits until it can neither order a checkpoint nor release output.
     void close(String reason) throws InterruptedException {
-        fail(new IOException(reason));
+        close(new IOException(reason));
+    }
+
+    /// Ends the stream with a cause, and waits until it can neither order a checkpoint nor release output.
+    void close(IOException cause) throws InterruptedException {
+        fail(cause);
         thread.interrupt();
         thread.join();
         Thread other = returnThread;

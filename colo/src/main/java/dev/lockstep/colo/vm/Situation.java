@@ -9,7 +9,8 @@ import java.util.Optional;
 /// @param node the state of the pair's node
 /// @param nanos the time, by the clock of the node's state machine
 /// @param protection the primary's current attempt to protect its guest
-/// @param poweredOn whether the guest is to run; false after it has powered itself off
+/// @param poweredOn whether the guest is to run; false after it has powered itself off, and after `vm stop`
+/// @param protectionWanted false after `vm unprotect`
 /// @param stopping whether the supervisor was asked to stop
 /// @param retryDue whether the delay after a failed start or a failed protection has passed
 /// @hidden
@@ -19,6 +20,7 @@ public record Situation(
         GuestState guest,
         Optional<Protection> protection,
         boolean poweredOn,
+        boolean protectionWanted,
         boolean stopping,
         boolean retryDue) {
     /// The state of this host's QEMU.

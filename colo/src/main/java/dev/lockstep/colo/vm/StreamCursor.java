@@ -5,11 +5,13 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ReadableByteChannel;
 import java.nio.channels.WritableByteChannel;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BooleanSupplier;
 
 /// Reads a stream field by field, and copies what it has read to another stream.
 ///
 /// Consumed bytes are passed on when the cursor has to wait for input, and by [#flush]. A byte that has
-/// not been consumed is never passed on. Not thread-safe.
+/// not been consumed is never passed on. Not thread-safe, except where a method says so.
 final class StreamCursor {
     private static final int BUFFER_BYTES = 256 << 10;
 
@@ -20,6 +22,8 @@ final class StreamCursor {
     private final ByteBuffer buffer = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
 
     private int passed;
+    private final AtomicLong writtenBytes = new AtomicLong();
+    private volatile boolean writing;
 
     StreamCursor(ReadableByteChannel source, WritableByteChannel sink) {
         this.source = source;
@@ -60,10 +64,53 @@ final class StreamCursor {
         }
     }
 
+    /// Consumes bytes until some arrive after a condition has come to hold. Those stay unread.
+    void skipUntil(BooleanSupplier condition) throws IOException {
+        for (int bytes = await(1); !condition.getAsBoolean(); bytes = await(1)) {
+            skip(bytes);
+        }
+    }
+
+    /// Consumes bytes that are not passed on. The result is valid until the next call of a method.
+    ByteBuffer remove(int bytes) throws IOException {
+        int _ = await(bytes);
+        flush();
+        ByteBuffer removed = buffer.slice(passed, bytes);
+        passed += bytes;
+        buffer.position(passed);
+        return removed;
+    }
+
+    /// Passes on all consumed bytes, and then bytes that the source did not have.
+    void insert(ByteBuffer bytes) throws IOException {
+        if (bytes.hasRemaining()) {
+            flush();
+            pass(bytes);
+        }
+    }
+
     /// Passes on all consumed bytes.
     void flush() throws IOException {
-        write(sink, buffer.slice(passed, buffer.position() - passed));
+        pass(buffer.slice(passed, buffer.position() - passed));
         passed = buffer.position();
+    }
+
+    private void pass(ByteBuffer bytes) throws IOException {
+        int count = bytes.remaining();
+        writing = true;
+        write(sink, bytes);
+        writing = false;
+        writtenBytes.addAndGet(count);
+    }
+
+    /// Returns the number of bytes that have been passed on. Any thread.
+    long writtenBytes() {
+        return writtenBytes.get();
+    }
+
+    /// Whether the cursor waits for its sink. Any thread.
+    boolean isWriting() {
+        return writing;
     }
 
     /// Writes all remaining bytes of a buffer.

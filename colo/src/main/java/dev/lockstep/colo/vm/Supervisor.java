@@ -6,6 +6,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standby;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
@@ -52,6 +53,7 @@ public final class Supervisor implements AutoCloseable {
     private final PeerSupervisor peer;
     private final VmReporter reporter;
     private final GuestRunner runner;
+    private final Duration shutdownTimeout;
     private final BlockingQueue<FutureTask<?>> tasks = new LinkedBlockingQueue<>();
     private final Signal ticks = new Signal();
     private final Thread thread = Thread.ofPlatform().name("vm-supervisor").unstarted(this::run);
@@ -66,7 +68,8 @@ public final class Supervisor implements AutoCloseable {
     private Supervisor(ReplicaNode replica, VmOptions options, QemuCommand command) throws IOException {
         this.replica = replica;
         node = replica.supervised();
-        peer = new PeerSupervisor(node.peer(), command, options.guestTimeout().multipliedBy(2));
+        peer = new PeerSupervisor(node.peer(), options.guestTimeout().multipliedBy(2));
+        shutdownTimeout = options.shutdownTimeout();
         reporter = new VmReporter(node);
         runner = new GuestRunner(node, options, command, peer, reporter::checkpoint);
     }
@@ -93,6 +96,7 @@ public final class Supervisor implements AutoCloseable {
 
     private Supervisor register() {
         node.monitor().offerTunnel(PeerSupervisor.STREAM, this::acceptStream);
+        node.monitor().offerTunnel(PeerSupervisor.FLASH_STREAM, this::acceptStream);
         new VmCommands(() -> this).commands().forEach(command -> command.register(node.monitor()));
         return this;
     }
@@ -136,7 +140,8 @@ public final class Supervisor implements AutoCloseable {
     /// Lets the secondary know whether to boot the guest if it is promoted.
     private void announcePower(Situation now) {
         Optional<Nonce> session = now.node().session();
-        Optional<Nonce> off = session.filter(_ -> !now.poweredOn());
+        boolean on = VmState.of(now) != VmState.SHUT_OFF;
+        Optional<Nonce> off = session.filter(_ -> !on);
         if (now.node().role() == Role.PRIMARY
                 && session.isPresent()
                 && !now.stopping()
@@ -144,7 +149,7 @@ public final class Supervisor implements AutoCloseable {
                 && announcing.compareAndSet(false, true)) {
             Thread.ofVirtual().name("vm-power").start(() -> {
                 try {
-                    peer.setPower(now.poweredOn());
+                    peer.setPower(on);
                     announcedOff = off;
                 } catch (IOException | InterruptedException _) {
                     // It is repeated for as long as the session lasts.
@@ -204,12 +209,78 @@ public final class Supervisor implements AutoCloseable {
         }
     }
 
-    /// Boots a guest that has powered itself off, and returns when it runs.
-    void powerOn() throws IOException {
+    private void requirePrimary(String operation) throws QmpException {
         if (node.state().role() != Role.PRIMARY) {
-            throw new QmpException(
-                    "cannot start the guest: this node is the secondary; run the command on the primary");
+            throw new QmpException("cannot %s the guest: this node is the secondary; run the command on the primary"
+                    .formatted(operation));
         }
+    }
+
+    /// Powers the guest off, and returns when it has ended. It stays off until [#powerOn].
+    ///
+    /// @param force kill the guest at once, and not only after the shutdown time-out
+    /// @return whether the guest was killed
+    boolean powerOff(boolean force) throws IOException {
+        requirePrimary("stop");
+        if (VmState.of(runner.situation()) == VmState.SUSPENDED) {
+            throw new QmpException("cannot stop the guest: " + status().cause() + "; stop the service instead");
+        }
+        runner.powerOff(force);
+        awaitAsPrimary(
+                "stop",
+                () -> runner.guest() == null && runner.sender() == null,
+                shutdownTimeout.plus(Qemu.START_TIMEOUT).toNanos(),
+                "the guest to end");
+        return runner.wasKilled();
+    }
+
+    /// Protects the guest without the delay after a failure, and returns when it is protected.
+    void protect() throws IOException {
+        requirePrimary("protect");
+        long attempts = runner.endedProtections();
+        runner.setProtection(true);
+        awaitAsPrimary(
+                "protect",
+                () -> {
+                    Situation now = runner.situation();
+                    boolean possible = now.poweredOn()
+                            && now.protectionWanted()
+                            && now.guest() != Situation.GuestState.FROZEN
+                            && (now.node().state() == State.RUNNING
+                                    || now.node().state() == State.SYNCING);
+                    return !possible || isProtected() || runner.endedProtections() != attempts;
+                },
+                Long.MAX_VALUE,
+                "the guest's memory to be copied");
+        if (!isProtected()) {
+            throw new QmpException("cannot protect the guest: " + status().cause());
+        }
+    }
+
+    /// Ends the protection until [#protect], and returns when the guest runs without checkpoints.
+    void unprotect() throws IOException {
+        requirePrimary("unprotect");
+        runner.setProtection(false);
+        awaitAsPrimary(
+                "unprotect",
+                () -> runner.sender() == null,
+                Qemu.START_TIMEOUT.toNanos(),
+                "the secondary to discard its standby guest");
+    }
+
+    private void awaitAsPrimary(String operation, BooleanSupplier condition, long timeoutNanos, String what)
+            throws IOException {
+        await(() -> condition.getAsBoolean() || node.state().role() != Role.PRIMARY, timeoutNanos, what);
+        requirePrimary(operation);
+    }
+
+    private boolean isProtected() {
+        return VmState.of(runner.situation()) == VmState.PROTECTED;
+    }
+
+    /// Boots a guest that is powered off, and returns when it runs.
+    void powerOn() throws IOException {
+        requirePrimary("start");
         if (isGuestActive()) {
             throw new QmpException("cannot start the guest: it is running already");
         }
@@ -229,13 +300,13 @@ public final class Supervisor implements AutoCloseable {
     /// Moves a protected guest to the peer at a checkpoint, and returns when it runs there.
     void switchover() throws IOException, InterruptedException {
         Sender sender = runner.sender();
-        VmStatus before = status();
-        if (node.state().role() != Role.PRIMARY) {
-            throw new QmpException("cannot move the guest: this node is the secondary; run the command on the primary");
-        }
-        if (sender == null || !before.faultTolerant()) {
+        requirePrimary("move");
+        if (sender == null || !isProtected()) {
             throw new QmpException("cannot move the guest, because it is not protected: "
-                    + Objects.requireNonNullElse(before.cause(), "its memory is still being copied"));
+                    + Objects.requireNonNullElse(status().cause(), "its memory is still being copied"));
+        }
+        if (!runner.situation().poweredOn()) {
+            throw new QmpException("cannot move the guest, because it is being stopped");
         }
         Optional<String> fault = node.arbiterFault();
         if (fault.isPresent()) {

@@ -16,6 +16,10 @@ public record VmCommands(Supplier<Supervisor> supervisor) {
             @Argument(value = "Promote the node even if data may be lost.", otherwise = "false")
             boolean force) {}
 
+    private record Stop(
+            @Argument(value = "Kill the guest at once.", otherwise = "false")
+            boolean force) {}
+
     private record Power(
             @Argument("Whether to boot the guest after a promotion.")
             boolean on) {}
@@ -42,9 +46,24 @@ public record VmCommands(Supplier<Supervisor> supervisor) {
                         _ -> supervisor.get().switchover()),
                 Command.action(
                         "vm-start",
-                        "Boots a guest that has powered itself off.",
+                        "Boots a guest that is powered off.",
                         Command.Nothing.class,
                         _ -> supervisor.get().powerOn()),
+                new Command<>(
+                        "vm-stop",
+                        "Powers the guest off, and returns when it has ended. `killed` is true if it did not shut down.",
+                        Stop.class,
+                        given -> Json.object().put("killed", supervisor.get().powerOff(given.force()))),
+                Command.action(
+                        "vm-protect",
+                        "Protects the guest now, and returns when it is protected.",
+                        Command.Nothing.class,
+                        _ -> supervisor.get().protect()),
+                Command.action(
+                        "vm-unprotect",
+                        "Runs the guest without checkpoints until `vm-protect`. Its disks stay replicated.",
+                        Command.Nothing.class,
+                        _ -> supervisor.get().unprotect()),
                 Command.query(
                         PeerSupervisor.DISCARD,
                         "Between nodes: ends the standby guest.",

@@ -57,7 +57,9 @@ final class VmReporter {
         VmState next = stateOf(runner, now);
         if (next != state) {
             String cause = cause(runner, now, next);
-            boolean alarming = (state == VmState.PROTECTED && next == VmState.UNPROTECTED) || next == VmState.SUSPENDED;
+            boolean alarming = (takesCheckpoints(state) && next == VmState.UNPROTECTED)
+                    || next == VmState.SUSPENDED
+                    || next == VmState.LINK_DOWN;
             LOG.atLevel(alarming ? Level.WARN : Level.INFO)
                     .log(
                             "{}: guest {} -> {}{}",
@@ -73,7 +75,7 @@ final class VmReporter {
                                     .put("from", state.label())
                                     .put("to", next.label())
                                     .put("cause", Objects.requireNonNullElse(cause, "")));
-            if (state == VmState.PROTECTED) {
+            if (takesCheckpoints(state) && !takesCheckpoints(next)) {
                 checkpoints.reset();
             }
             state = next;
@@ -95,11 +97,14 @@ final class VmReporter {
         VmState current = stateOf(runner, now);
         Guest guest = runner.guest();
         Guest active = guest != null && guest.isActive() && now.guest() != GuestState.EXITED ? guest : null;
+        long retryMs = runner.retryDelay().toMillis();
         return new VmStatus(
                 node.name(),
                 now.node().role().name().toLowerCase(Locale.ROOT),
                 current.label(),
-                VmState.isFaultTolerant(now) && node.arbiterFault().isEmpty(),
+                VmState.isFaultTolerant(now)
+                        && current != VmState.LINK_DOWN
+                        && node.arbiterFault().isEmpty(),
                 Optional.ofNullable(cause(runner, now, current))
                         .or(node::arbiterFault)
                         .orElse(null),
@@ -107,12 +112,24 @@ final class VmReporter {
                 guest == null ? null : guest.qemu().pid(),
                 active == null ? null : Objects.toString(active.console(), null),
                 active == null ? null : active.directory().publicQmp().toString(),
-                current == VmState.PROTECTED ? checkpoints.summary() : null);
+                takesCheckpoints(current) ? checkpoints.summary() : null,
+                current == VmState.UNPROTECTED && retryMs > 0 ? retryMs : null);
+    }
+
+    private static boolean takesCheckpoints(VmState state) {
+        return state == VmState.PROTECTED || state == VmState.LINK_DOWN;
+    }
+
+    private static Optional<String> networkFault(GuestRunner runner) {
+        return Optional.ofNullable(runner.guest()).flatMap(Guest::networkFault);
     }
 
     /// An attempt that one of the hosts rejects at once is no change of state.
     private static VmState stateOf(GuestRunner runner, Situation now) {
         VmState state = VmState.of(now);
+        if (state == VmState.PROTECTED && networkFault(runner).isPresent()) {
+            return VmState.LINK_DOWN;
+        }
         Sender sender = runner.sender();
         return state == VmState.PROTECTING && (sender == null || !sender.isStreaming()) ? VmState.UNPROTECTED : state;
     }
@@ -121,6 +138,7 @@ final class VmReporter {
         ReplicaState node = now.node();
         return switch (state) {
             case PROTECTED, PROTECTING, LOADING -> null;
+            case LINK_DOWN -> networkFault(runner).orElse(null);
             case SHUT_OFF -> "the guest has powered off; `lockstep vm start` on the primary boots it";
             case SUSPENDED ->
                 "the peer is lost and may be running the guest, and the arbiter has not allowed this node to continue";
@@ -128,6 +146,12 @@ final class VmReporter {
             case UNPROTECTED -> {
                 if (now.guest() == GuestState.FROZEN) {
                     yield "QEMU does not answer; kill it to boot the guest again";
+                }
+                if (!now.poweredOn()) {
+                    yield "the guest is being stopped";
+                }
+                if (!now.protectionWanted()) {
+                    yield "the protection is turned off; `lockstep vm protect` turns it on";
                 }
                 yield node.state() == State.RUNNING ? protectionProblem(runner) : withoutSecondary(node);
             }

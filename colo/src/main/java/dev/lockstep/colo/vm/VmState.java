@@ -10,7 +10,7 @@ import java.util.Locale;
 enum VmState {
     /// No QEMU runs on this host.
     WAITING,
-    /// The guest has powered itself off, and stays off until `lockstep vm start`.
+    /// The guest is powered off, and stays off until `lockstep vm start`.
     SHUT_OFF,
     /// The guest runs on this host only.
     UNPROTECTED,
@@ -18,6 +18,8 @@ enum VmState {
     PROTECTING,
     /// The guest runs, and the secondary can continue it from the last checkpoint.
     PROTECTED,
+    /// The secondary can continue the guest, but a tap device of this host is down.
+    LINK_DOWN,
     /// The guest is stopped, because the peer may have been promoted.
     SUSPENDED,
     /// This secondary is receiving the guest's memory.
@@ -25,7 +27,7 @@ enum VmState {
     /// This secondary has the guest at the last checkpoint.
     STANDBY;
 
-    /// Returns the state that a situation amounts to.
+    /// Returns the state that a situation amounts to. It does not know of [#LINK_DOWN].
     static VmState of(Situation now) {
         return switch (now.guest()) {
             case NONE, EXITED, BROKEN -> now.poweredOn() ? WAITING : SHUT_OFF;
@@ -51,7 +53,7 @@ enum VmState {
         return switch (of(now)) {
             case PROTECTED -> true;
             case STANDBY -> now.guest() == GuestState.STANDBY && now.node().state() == State.RUNNING;
-            case WAITING, SHUT_OFF, UNPROTECTED, PROTECTING, SUSPENDED, LOADING -> false;
+            case WAITING, SHUT_OFF, UNPROTECTED, PROTECTING, LINK_DOWN, SUSPENDED, LOADING -> false;
         };
     }
 

@@ -13,6 +13,7 @@ import org.jspecify.annotations.Nullable;
 /// @param console the socket of the serial console, on the host that runs the guest
 /// @param qmp the socket of QEMU's monitor, on the host that runs the guest
 /// @param checkpoints the recent checkpoints, on the primary of a protected guest
+/// @param retryMs the time until the next attempt to protect the guest, after one has failed
 /// @hidden
 public record VmStatus(
         String name,
@@ -24,7 +25,8 @@ public record VmStatus(
         @Nullable Long pid,
         @Nullable String console,
         @Nullable String qmp,
-        @Nullable Checkpoints checkpoints) {
+        @Nullable Checkpoints checkpoints,
+        @Nullable Long retryMs) {
     /// The origin of a guest that was booted on this host.
     public static final String BOOT = "boot";
 

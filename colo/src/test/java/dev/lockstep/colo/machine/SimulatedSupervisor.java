@@ -74,6 +74,10 @@ final class SimulatedSupervisor {
         boolean relayOpen;
         boolean parking;
         boolean committed;
+
+        /// Whether the primary has ordered the checkpoint of the disks, which precedes the memory's last byte.
+        boolean ordered;
+
         long checkpointNanos;
 
         @Nullable
@@ -92,6 +96,8 @@ final class SimulatedSupervisor {
     private GuestState guest = GuestState.NONE;
     private Memory memory = Memory.EMPTY;
     private int guestNumber;
+    private boolean poweredOn = true;
+    private boolean protectionWanted = true;
     private boolean stopping;
     private boolean exited;
     private boolean holding;
@@ -127,8 +133,11 @@ final class SimulatedSupervisor {
             progress();
         } else if (roll < 900) {
             emit();
-        } else if (roll < 975) {
+        } else if (roll < 965) {
             standbyWrites(workload);
+        } else if (roll < 975) {
+            poweredOn = !host.is(Role.PRIMARY) || world.chance(85);
+            protectionWanted = world.chance(85);
         } else if (roll < 982) {
             breakStream();
         } else if (roll < 988) {
@@ -150,6 +159,8 @@ final class SimulatedSupervisor {
         if (!host.isUp() || exited) {
             return;
         }
+        poweredOn |= world.faultFree || !host.is(Role.PRIMARY);
+        protectionWanted |= world.faultFree;
         switch (world.random.nextInt(4)) {
             case 0 -> send();
             case 1 -> relay();
@@ -256,6 +267,9 @@ final class SimulatedSupervisor {
             stream.inTransit = memory;
             stream.committed = false;
             stream.checkpointNanos = world.nanos();
+            stream.ordered = false;
+        } else if (stream.phase == Phase.SENDING && !stream.ordered) {
+            stream.ordered = true;
             holding = true;
             order(Order.Supervise.CHECKPOINT_WITH_MEMORY, _ -> {});
             if (!world.mutation.waitsForMemory()) {
@@ -280,7 +294,7 @@ final class SimulatedSupervisor {
             guest = GuestState.DETACHED;
         } else if (stream.phase == Phase.SENDING && !world.mutation.waitsForMemory()) {
             load(stream, stream.committed);
-        } else if (stream.phase == Phase.SENDING) {
+        } else if (stream.phase == Phase.SENDING && stream.ordered) {
             stream.phase = Phase.HELD;
             order(Order.Supervise.COMMIT_MEMORY, committed -> {
                 stream.relayOpen &= committed;
@@ -299,8 +313,8 @@ final class SimulatedSupervisor {
     private void decide() {
         Optional<Protection> protection =
                 Optional.ofNullable(outgoing).map(it -> new Protection(it.session, it.state, it.established));
-        Decision decision =
-                world.mutation.decide(new Situation(host.up(), world.nanos(), guest, protection, true, stopping, true));
+        Decision decision = world.mutation.decide(new Situation(
+                host.up(), world.nanos(), guest, protection, poweredOn, protectionWanted, stopping, true));
         if (decision != Decision.WAIT) {
             world.trace(() -> host.name + "'s supervisor: " + decision + ", guest " + guest + ", " + protection);
         }

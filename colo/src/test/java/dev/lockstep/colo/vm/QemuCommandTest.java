@@ -54,14 +54,15 @@ class QemuCommandTest {
     @Test
     void a_disk_is_attached_unless_the_user_has_a_device_for_it() throws IOException {
         Address socket = new Address.Unix(directory.resolve("nbd"));
-        List<NbdUri> disks = Stream.of("root", "root2", "data")
+        List<NbdUri> disks = Stream.of("root", "root2", "data", "vars")
                 .map(name -> new NbdUri(socket, name))
                 .toList();
         List<String> words = command(
-                        "11.1.4", "-device ide-hd,drive=root2 -device {\"driver\":\"nvme\",\"drive\":\"data\"}")
+                        "11.1.4",
+                        "-machine q35,pflash1=vars -device ide-hd,drive=root2 -device {\"driver\":\"nvme\",\"drive\":\"data\"}")
                 .complete(disks, new RunDirectory(directory), false);
 
-        assertEquals(3, Collections.frequency(words, "-blockdev"));
+        assertEquals(4, Collections.frequency(words, "-blockdev"));
         assertEquals(
                 List.of("virtio-blk-pci,drive=root"),
                 words.stream().filter(word -> word.startsWith("virtio")).toList());
