@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.concat.Concatenation;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -264,6 +265,21 @@ public final class PairNodes implements AutoCloseable {
             daemon.describe(top, volatileCache);
         }
         return guest;
+    }
+
+    /// Fails the jobs on the guest's node, and releases the requests that wait for their targets. It does not block.
+    public void abortJobs(BlockException cause) {
+        Served current = served;
+        if (current == null) {
+            return;
+        }
+        for (Node node : graph.nodes()) {
+            if (!node.equals(current.top())
+                    && node.bare() instanceof Abortable filter
+                    && graph.isAbove(node, current.top())) {
+                filter.abort(cause);
+            }
+        }
     }
 
     /// Takes the guest's node out of service and keeps the disks open. Its device fails every request by now.

@@ -230,6 +230,11 @@ public final class Daemon implements Closeable {
         JsonNode _ = command.execute(TextArguments.of(command.structure(), arguments));
     }
 
+    /// Cancels all jobs without waiting for them, so that no client's request waits for a job's target.
+    public void cancelJobs() {
+        jobs.cancelAll();
+    }
+
     /// Makes [#awaitQuit] return.
     public void quit() {
         quit.countDown();

@@ -67,30 +67,38 @@ public final class Selection extends FilterDevice {
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        if (candidates == null) {
-            return select(offset, length);
-        }
         long end = offset + length;
-        long endBit = Math.ceilDiv(end, unit);
-        long first = candidates.nextSet(offset / unit, endBit);
-        if (first > offset / unit) {
-            return List.of(new Extent(offset, Math.min(end, first * unit) - offset, Extent.Kind.DATA, BELOW));
+        Extent unmarked = unmarked(offset, end);
+        if (unmarked != null) {
+            return List.of(unmarked);
         }
-        long marked = candidates.nextClear(first, endBit) * unit - offset;
-        return select(offset, Math.min(length, Math.max(marked, MARKED_WINDOW_BYTES)));
-    }
-
-    private List<Extent> select(long offset, long length) throws BlockException {
+        long marked = candidates == null
+                ? length
+                : candidates.nextClear(offset / unit, Math.ceilDiv(end, unit)) * unit - offset;
         List<Extent> shown = new ArrayList<>();
-        for (Extent extent : child.extents(offset, length)) {
-            for (long at = extent.offset(); at < extent.end(); ) {
-                Extent rest = new Extent(at, extent.end() - at, extent.kind(), extent.depth());
-                Part part = choice.of(rest);
-                int depth = part.taken() ? 1 : BELOW;
-                shown.add(new Extent(at, part.length(), extent.kind(), depth));
-                at += part.length();
+        long at = offset;
+        for (Extent extent : child.extents(offset, Math.min(length, Math.max(marked, MARKED_WINDOW_BYTES)))) {
+            while (at < extent.end()) {
+                Extent next = unmarked(at, end);
+                shown.add(next == null ? select(extent, at) : next);
+                at = shown.getLast().end();
             }
         }
         return shown;
+    }
+
+    /// Returns the whole run of unmarked units at an offset, or null. Split at the image's extents, its parts could be
+    /// smaller than a copy's alignment, and would be copied.
+    private @Nullable Extent unmarked(long offset, long end) {
+        if (candidates == null || candidates.get(offset / unit)) {
+            return null;
+        }
+        long next = candidates.nextSet(offset / unit, Math.ceilDiv(end, unit));
+        return new Extent(offset, Math.min(end, next * unit) - offset, Extent.Kind.DATA, BELOW);
+    }
+
+    private Extent select(Extent extent, long offset) throws BlockException {
+        Part part = choice.of(new Extent(offset, extent.end() - offset, extent.kind(), extent.depth()));
+        return new Extent(offset, part.length(), extent.kind(), part.taken() ? 1 : BELOW);
     }
 }

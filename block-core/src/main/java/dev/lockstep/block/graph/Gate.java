@@ -422,17 +422,22 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     /// Fails all waiting and future requests until the device is replaced. An [Abortable] device also aborts its
     /// requests in flight. The first cause is kept.
     public void fail(BlockException cause) {
-        BlockException first;
-        turnstile.lock.lock();
-        try {
-            first = failure == null ? cause : failure;
-            failure = first;
-            turnstile.wakeAll();
-        } finally {
-            turnstile.lock.unlock();
-        }
+        BlockException first = reject(cause);
         if (target.device() instanceof Abortable abortable) {
             abortable.abort(first);
+        }
+    }
+
+    /// Fails all waiting and future requests, and returns the first cause.
+    BlockException reject(BlockException cause) {
+        turnstile.lock.lock();
+        try {
+            BlockException first = failure == null ? cause : failure;
+            failure = first;
+            turnstile.wakeAll();
+            return first;
+        } finally {
+            turnstile.lock.unlock();
         }
     }
 

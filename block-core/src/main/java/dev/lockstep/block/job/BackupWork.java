@@ -1,5 +1,6 @@
 package dev.lockstep.block.job;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -17,12 +18,12 @@ import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.compress.CompressDevice;
 import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
 import dev.lockstep.block.filter.copybeforewrite.OnCbwError;
-import dev.lockstep.block.filter.snapshotaccess.SnapshotSource;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.graph.Passage;
+import dev.lockstep.block.graph.StalledEdges;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.io.UncheckedIOException;
@@ -32,6 +33,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -42,6 +44,9 @@ import org.slf4j.LoggerFactory;
 /// not matter.
 public final class BackupWork implements LiveWork {
     private static final Logger LOG = LoggerFactory.getLogger(BackupWork.class);
+
+    /// How long a guest's write waits for the target by default. Linux resets a SCSI disk after 30 s.
+    private static final Duration WRITE_TIMEOUT = Duration.ofSeconds(20);
 
     private static final int CLUSTER_BYTES = 64 << 10;
 
@@ -69,7 +74,13 @@ public final class BackupWork implements LiveWork {
     private final boolean filledFromBelow;
 
     private final JobFilter inserted;
+    private final CopyBeforeWrite filter;
     private final BufferOverlay snapshot;
+    private final AbandonableCalls lastFlush = new AbandonableCalls();
+    private volatile @Nullable LiveJob job;
+
+    /// Why the guest has stopped waiting for the target, or null.
+    private volatile @Nullable BlockException stall;
 
     /// The edge on which the job's requests count as in flight.
     private final Gate root;
@@ -81,6 +92,9 @@ public final class BackupWork implements LiveWork {
 
     /// Whether the filter is in the write path, which fixes the backup's point in time.
     private volatile boolean begun;
+
+    /// Whether a flush of the target has failed or hangs, so that nothing counts as copied.
+    private volatile boolean flushFailed;
 
     /// Receives the outcome of a backup.
     @FunctionalInterface
@@ -100,14 +114,32 @@ public final class BackupWork implements LiveWork {
     public BackupWork(
             LiveOptions options, Node source, Node target, boolean compress, boolean discardSource, long leastUnit)
             throws BlockException {
+        this(options, source, target, compress, discardSource, leastUnit, WRITE_TIMEOUT);
+    }
+
+    /// Prepares a backup with a time-out for guest writes.
+    ///
+    /// @param writeTimeout how long a write waits for the target before the backup fails; zero for no limit
+    /// @throws BlockException if the sizes differ or another user of a node conflicts
+    public BackupWork(
+            LiveOptions options,
+            Node source,
+            Node target,
+            boolean compress,
+            boolean discardSource,
+            long leastUnit,
+            Duration writeTimeout)
+            throws BlockException {
         this.options = options;
+        StalledEdges.requireNone(options.graph(), target);
         int least = CopyBeforeWrite.clusterBytes(leastUnit);
         writing = options.graph().connect(target, options.user(), Access.shared(false));
         filledFromBelow = target.children().containsKey("backing");
         unit = Math.clamp(JobFilter.unit(writing), least, CopyBuffers.BYTES);
         boolean discards = discardSource && !source.device().capabilities().readOnly();
         BufferOverlay[] made = new BufferOverlay[1];
-        CopyBeforeWrite[] filter = new CopyBeforeWrite[1];
+        CopyBeforeWrite[] saving = new CopyBeforeWrite[1];
+        Duration timeout = writeTimeout.isZero() ? AbandonableCalls.UNLIMITED : writeTimeout;
         try {
             if (source.device().size() != target.device().size()) {
                 throw new BlockException(Kind.INVALID, "Source and target image have different sizes");
@@ -125,21 +157,23 @@ public final class BackupWork implements LiveWork {
                             before.tell((offset, length) -> discard(edge, offset, length));
                         }
                         made[0] = before;
-                        filter[0] = new CopyBeforeWrite(edge, before, OnCbwError.BREAK_SNAPSHOT, Duration.ZERO);
-                        return filter[0];
+                        saving[0] = new CopyBeforeWrite(edge, before, OnCbwError.BREAK_SNAPSHOT, timeout);
+                        return saving[0];
                     });
         } catch (BlockException e) {
             options.graph().disconnect(writing);
             throw e;
         }
         snapshot = Objects.requireNonNull(made[0]);
+        filter = Objects.requireNonNull(saving[0]);
+        filter.onStall(this::stalled);
         root = inserted.connect(inserted.node(), options, Access.shared(true));
         wanted = new ClusterBitmap(Math.ceilDiv(snapshot.size(), (long) unit));
         if (options.layers() > 0) {
             long _ = wanted.set(0, wanted.size());
-            filter[0].keepAll();
+            filter.keepAll();
         }
-        filter[0].copies(() -> bytes(left()));
+        filter.copies(() -> bytes(left()));
     }
 
     /// The nodes that the change for [#begin] must include.
@@ -162,6 +196,7 @@ public final class BackupWork implements LiveWork {
         }
         wanted = new ClusterBitmap(wanted.size());
         wanted.cover(marked, granularity, unit, snapshot.size());
+        filter.keepOnly(wanted, unit);
     }
 
     /// Sets the listener for the outcome.
@@ -181,6 +216,9 @@ public final class BackupWork implements LiveWork {
     private ClusterBitmap left() {
         ClusterBitmap left = new ClusterBitmap(wanted.size());
         left.setAll(wanted);
+        if (flushFailed) {
+            return left;
+        }
         for (Extent held = snapshot.nextHeld(0); held != null; held = snapshot.nextHeld(held.end())) {
             long _ = left.clear(held.offset() / unit, Math.ceilDiv(held.end(), (long) unit));
         }
@@ -204,21 +242,53 @@ public final class BackupWork implements LiveWork {
     }
 
     /// Runs before the guest can write to the range. A failure does not affect the backup.
-    private static void discard(Gate source, long offset, long length) {
+    private void discard(Gate source, long offset, long length) {
         try {
-            source.discard(offset, length);
+            // The guest does not wait for a broken snapshot, so the range may hold new data.
+            if (!filter.isBroken()) {
+                source.discard(offset, length);
+            }
         } catch (BlockException e) {
             LOG.warn("cannot discard a range that was backed up: {}", e.getMessage());
         }
     }
 
+    private void stalled(BlockException cause) {
+        BlockException failure = cause.kind() != Kind.TIMEOUT
+                ? cause
+                : new BlockException(
+                        Kind.INVALID,
+                        "a write to the disk stopped waiting for the backup's target (%s): check the target's storage"
+                                .formatted(cause.getMessage()));
+        stall = failure;
+        LiveJob running = job;
+        if (running != null) {
+            running.fail(failure);
+        }
+    }
+
     @Override
     public void stopWaiting() {
-        options.stopWaiting(options.graph().target(writing), inserted.below());
+        filter.abort(new BlockException(Kind.GONE, options.user() + " was cancelled"));
+        options.stopWaiting(writing, inserted.below());
+    }
+
+    @Override
+    public boolean abandon(BlockException cause) {
+        filter.abort(cause);
+        lastFlush.abandon(cause);
+        inserted.abandon(writing, cause);
+        options.abortConnections(writing, cause);
+        return true;
     }
 
     @Override
     public void run(LiveJob job) throws BlockException {
+        this.job = job;
+        BlockException early = stall;
+        if (early != null) {
+            job.fail(early);
+        }
         if (!begun) {
             throw new BlockException(
                     Kind.INVALID,
@@ -253,7 +323,7 @@ public final class BackupWork implements LiveWork {
             writing.flush();
         } catch (BlockException e) {
             // After a failed flush it is unknown which data reached the target.
-            snapshot.drop(0, size);
+            flushFailed = true;
             throw e;
         }
         job.emitPauseEvents();
@@ -352,9 +422,7 @@ public final class BackupWork implements LiveWork {
 
     /// Fails if old data could not be saved. The guest's write has proceeded, so the backup is invalid.
     private void requireWhole() throws BlockException {
-        if (inserted.node().device() instanceof SnapshotSource kept) {
-            Gate _ = kept.snapshot();
-        }
+        Gate _ = filter.snapshot();
     }
 
     /// Selects wanted ranges that the overlay does not hold yet; those that it holds are on the target.
@@ -373,16 +441,22 @@ public final class BackupWork implements LiveWork {
     @Override
     public void abort() {
         try {
-            writing.flush();
+            lastFlush.run(AbandonableCalls.UNLIMITED, writing::flush);
         } catch (BlockException _) {
-            snapshot.drop(0, snapshot.size());
+            flushFailed = true;
         }
         try {
-            inserted.remove(options.drainTimeout());
+            boolean present;
+            try {
+                present = inserted.bypass(options.drainTimeout());
+            } finally {
+                ended.tell(false);
+            }
+            if (present) {
+                inserted.end();
+            }
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
-        } finally {
-            ended.tell(false);
         }
     }
 }

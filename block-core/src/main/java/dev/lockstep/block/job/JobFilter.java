@@ -1,5 +1,6 @@
 package dev.lockstep.block.job;
 
+import dev.lockstep.block.Attempts;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -10,6 +11,7 @@ import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.graph.StalledEdges;
 import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -107,18 +109,38 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
         }
     }
 
-    /// Removes the filter if it is still present, and redirects its users to its child. Retries until the requests
-    /// in flight have drained.
+    /// Bypasses and closes the filter if it is still present.
+    ///
+    /// @param timeout as for [#bypass]
+    void remove(Duration timeout) throws BlockException {
+        if (bypass(timeout)) {
+            end();
+        }
+    }
+
+    /// Fails the job's requests from now on, so that the filter can be removed while earlier ones hang.
+    void abandon(Gate target, BlockException cause) {
+        StalledEdges.reject(target, cause);
+        edges.forEach(edge -> StalledEdges.reject(edge, cause));
+    }
+
+    /// Redirects the filter's users to its child. Retries until the requests in flight have drained.
     ///
     /// @param timeout how long each attempt may suspend new requests
-    void remove(Duration timeout) throws BlockException {
+    /// @return false if the filter has been removed already
+    boolean bypass(Duration timeout) throws BlockException {
         if (!graph.nodes().contains(node)) {
-            return;
+            return false;
+        }
+        for (Gate edge : edges) {
+            if (edge.failure() != null && node.equals(graph.target(edge))) {
+                StalledEdges.forget(graph, edge);
+            }
         }
         while (!isBypassed(timeout)) {
             LOG.warn("node '{}': the job is waiting for requests in flight before it can end", below().name());
         }
-        end();
+        return true;
     }
 
     private boolean isBypassed(Duration timeout) throws BlockException {
@@ -134,17 +156,42 @@ record JobFilter(Graph graph, Node node, List<Gate> edges) {
         }
     }
 
-    /// Closes the unused filter and the job's edges.
+    /// Closes the unused filter and the job's edges. The target comes last, so that the disk is released even if the
+    /// target hangs.
     ///
     /// @throws BlockException if a node that only the filter used fails to close
     void end() throws BlockException {
+        String disk = below().name();
+        BlockException ended = new BlockException(Kind.GONE, "the job on node '%s' has ended".formatted(disk));
+        own().forEach(edge -> StalledEdges.reject(edge, ended));
+        edges.stream().filter(edge -> node.equals(graph.target(edge))).forEach(graph::disconnect);
+        Objects.requireNonNull(node.children().get("file")).drain();
+        Gate target = node.children().get("target");
+        if (target != null) {
+            graph.release(node, target);
+        }
+        Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
+        attempts.make(() -> graph.remove(node));
         for (Gate edge : edges) {
             try {
-                graph.disconnect(edge);
-            } catch (UncheckedIOException e) {
-                LOG.warn("node '{}': cannot close a node that the job used", below().name(), e);
+                disconnect(edge);
+            } catch (BlockException e) {
+                LOG.warn("node '{}': cannot close a node that the job used", disk, e);
             }
         }
-        graph.remove(node);
+        if (target != null) {
+            attempts.make(() -> disconnect(target));
+        }
+        attempts.finish();
+    }
+
+    private void disconnect(Gate edge) throws BlockException {
+        try {
+            if (graph.target(edge) != null) {
+                graph.disconnect(edge);
+            }
+        } catch (UncheckedIOException e) {
+            throw e.getCause() instanceof BlockException cause ? cause : new BlockException(Kind.IO, e.toString(), e);
+        }
     }
 }

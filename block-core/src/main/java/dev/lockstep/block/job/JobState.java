@@ -60,6 +60,9 @@ final class JobState implements CopyControl {
     private boolean reported;
     private @Nullable BlockException ignored;
 
+    /// The cause given to [#fail].
+    private @Nullable BlockException failure;
+
     /// @param leavesOut see [LiveWork#leavesOut]
     JobState(LiveJob job, JobTerms terms, boolean leavesOut, LiveListener listener) {
         this.job = job;
@@ -123,6 +126,9 @@ final class JobState implements CopyControl {
     void end() {
         lock.lock();
         try {
+            if (status.compareTo(CONCLUDED) >= 0) {
+                return;
+            }
             listener.ended(job);
             become(CONCLUDED);
             if (terms.autoDismiss()) {
@@ -133,8 +139,12 @@ final class JobState implements CopyControl {
         }
     }
 
-    /// Requires the lock, so that status changes are reported in order.
+    /// Requires the lock, so that status changes are reported in order. The thread of an abandoned job cannot take
+    /// its status back.
     private void become(Status next) {
+        if (status.compareTo(Status.ABORTING) >= 0 && next.compareTo(status) <= 0) {
+            return;
+        }
         status = next;
         changed.signalAll();
         listener.changed(job, next);
@@ -172,7 +182,7 @@ final class JobState implements CopyControl {
     void beginCommit() throws BlockException {
         lock.lock();
         try {
-            throwIfCancelled();
+            throwIfStopping();
             commits = true;
         } finally {
             lock.unlock();
@@ -186,7 +196,7 @@ final class JobState implements CopyControl {
             public void await(int bytes) throws BlockException {
                 lock.lock();
                 try {
-                    throwIfCancelled();
+                    throwIfStopping();
                 } finally {
                     lock.unlock();
                 }
@@ -203,6 +213,25 @@ final class JobState implements CopyControl {
         } finally {
             lock.unlock();
         }
+    }
+
+    /// Makes the job's threads throw `cause` at their next step.
+    ///
+    /// @return false if the job is already ending
+    boolean fail(BlockException cause) {
+        return locked(() -> {
+            if (isStopping() || commits || !Verb.CANCEL.fits(status)) {
+                return false;
+            }
+            failure = cause;
+            resume();
+            changed.signalAll();
+            return true;
+        });
+    }
+
+    private boolean isStopping() {
+        return cancelled || failure != null;
     }
 
     void limit(long bytesPerSecond) throws BlockException {
@@ -256,10 +285,10 @@ final class JobState implements CopyControl {
     void awaitVerb(Verb verb) throws BlockException {
         lock.lock();
         try {
-            while (!received.contains(verb) && !cancelled) {
+            while (!received.contains(verb) && !isStopping()) {
                 changed.awaitUninterruptibly();
             }
-            throwIfCancelled();
+            throwIfStopping();
         } finally {
             lock.unlock();
         }
@@ -276,7 +305,7 @@ final class JobState implements CopyControl {
             while (!isToEnd() && !received.contains(Verb.PAUSE) && left > 0) {
                 left = changed.awaitNanos(left);
             }
-            throwIfCancelled();
+            throwIfStopping();
             return isToEnd();
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
@@ -287,7 +316,7 @@ final class JobState implements CopyControl {
     }
 
     private boolean isToEnd() {
-        return received.contains(Verb.COMPLETE) || received.contains(Verb.CANCEL);
+        return received.contains(Verb.COMPLETE) || received.contains(Verb.CANCEL) || isStopping();
     }
 
     /// Blocks while the job is paused.
@@ -310,7 +339,7 @@ final class JobState implements CopyControl {
             changed.awaitUninterruptibly();
         }
         idleWorkers--;
-        throwIfCancelled();
+        throwIfStopping();
     }
 
     /// Enters the paused status once all workers are idle. Requires the lock.
@@ -335,7 +364,10 @@ final class JobState implements CopyControl {
     }
 
     /// The lock is held.
-    private void throwIfCancelled() throws BlockException {
+    private void throwIfStopping() throws BlockException {
+        if (failure != null) {
+            throw failure;
+        }
         if (cancelled) {
             throw new BlockException(Kind.GONE, "job '%s' was cancelled".formatted(job.id()));
         }
@@ -365,7 +397,7 @@ final class JobState implements CopyControl {
 
     @Override
     public boolean isHeld() {
-        return locked(() -> received.contains(Verb.PAUSE) || cancelled || turns.nanosLeft() > 0);
+        return locked(() -> received.contains(Verb.PAUSE) || isStopping() || turns.nanosLeft() > 0);
     }
 
     @Override
@@ -411,7 +443,7 @@ final class JobState implements CopyControl {
     public boolean repeats(Side side, BlockException cause) throws BlockException {
         lock.lock();
         try {
-            throwIfCancelled();
+            throwIfStopping();
             if (reported) {
                 throw cause;
             }
@@ -448,7 +480,7 @@ final class JobState implements CopyControl {
     private void waitBeforeRetry() throws BlockException {
         try {
             long left = RETRY_NANOS;
-            while (left > 0 && !cancelled) {
+            while (left > 0 && !isStopping()) {
                 left = changed.awaitNanos(left);
             }
         } catch (InterruptedException e) {

@@ -18,6 +18,7 @@ import dev.lockstep.block.copy.DeviceCopy;
 import java.time.Duration;
 import java.util.EnumSet;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -29,6 +30,12 @@ import org.slf4j.LoggerFactory;
 /// does not allow throws a [BlockException].
 public final class LiveJob {
     private static final Logger LOG = LoggerFactory.getLogger(LiveJob.class);
+
+    /// How long a cancelled or failed job waits for its requests before it abandons them.
+    private static final Duration STALL_TIMEOUT = Duration.ofSeconds(5);
+
+    /// How long the job then waits for its driver to restore the graph.
+    private static final Duration CLEANUP_TIMEOUT = Duration.ofSeconds(2);
 
     /// QEMU's job status.
     public enum Status {
@@ -84,6 +91,9 @@ public final class LiveJob {
     private final LiveWork work;
     private final LiveListener listener;
     private final JobState state;
+    private final AtomicBoolean isWatched = new AtomicBoolean();
+    private final AtomicBoolean isAborted = new AtomicBoolean();
+    private volatile Duration stallTimeout = STALL_TIMEOUT;
     private volatile @Nullable BlockException failure;
     private volatile Progress progress = new Progress(() -> 0, () -> 0);
 
@@ -211,10 +221,24 @@ public final class LiveJob {
         }
         if (isCancelled()) {
             work.stopWaiting();
+            watch(new BlockException(Kind.GONE, "job '%s' was cancelled".formatted(id)));
             if (terms.group() != null) {
                 terms.group().fail();
             }
         }
+    }
+
+    /// Fails the job from another thread, without blocking. Does nothing if the job is already ending.
+    void fail(BlockException cause) {
+        if (state.fail(cause)) {
+            LOG.warn("job {}: {}", id, cause.getMessage());
+            watch(cause);
+        }
+    }
+
+    /// Sets how long the job waits for its requests once it is cancelled or has failed.
+    void setStallTimeout(Duration timeout) {
+        stallTimeout = timeout;
     }
 
     /// Finalizes the job and all others of its group, which lets them change the graph.
@@ -322,13 +346,13 @@ public final class LiveJob {
                 terms.group().beginCommit();
             }
             work.commit();
+            state.end();
         } catch (BlockException e) {
-            fail(e);
+            abort(e);
         } catch (RuntimeException | Error e) {
             LOG.error("job {} failed with an internal error", id, e);
-            fail(new BlockException(Kind.IO, "internal error: " + e, e));
+            abort(new BlockException(Kind.IO, "internal error: " + e, e));
         }
-        state.end();
     }
 
     /// Rejects cancellation from now on.
@@ -338,7 +362,25 @@ public final class LiveJob {
         state.beginCommit();
     }
 
-    private void fail(BlockException cause) {
+    /// Restores the graph and concludes the job. Only the first call does anything.
+    private void abort(BlockException cause) {
+        if (isAborted.getAndSet(true)) {
+            return;
+        }
+        enterAborting(cause);
+        watch(cause);
+        try {
+            work.abort();
+        } catch (RuntimeException | Error e) {
+            LOG.error("job {} could not clean up after aborting", id, e);
+        }
+        state.end();
+    }
+
+    private void enterAborting(BlockException cause) {
+        if (status().compareTo(ABORTING) >= 0) {
+            return;
+        }
         if (terms.group() != null && terms.group().hasFailed()) {
             state.abandon();
         }
@@ -349,10 +391,33 @@ public final class LiveJob {
         if (terms.group() != null) {
             terms.group().fail();
         }
-        try {
-            work.abort();
-        } catch (RuntimeException | Error e) {
-            LOG.error("job {} could not clean up after aborting", id, e);
+    }
+
+    /// Ensures that the job ends even if a request never returns.
+    private void watch(BlockException cause) {
+        if (!isWatched.getAndSet(true)) {
+            Thread.ofVirtual().name("job-watchdog-" + id).start(() -> endIfStalled(cause));
         }
+    }
+
+    private void endIfStalled(BlockException cause) {
+        if (hasEndedAfter(stallTimeout)) {
+            return;
+        }
+        LOG.warn("job {}: a request has not completed; the job ends without waiting for it", id);
+        if (work.abandon(cause)) {
+            Thread.ofVirtual().name("job-abort-" + id).start(() -> abort(cause));
+            if (hasEndedAfter(CLEANUP_TIMEOUT)) {
+                return;
+            }
+        }
+        // The thread that hangs releases the remaining nodes when its request returns.
+        enterAborting(cause);
+        state.end();
+    }
+
+    private boolean hasEndedAfter(Duration timeout) {
+        awaitEnd(timeout);
+        return status().compareTo(CONCLUDED) >= 0;
     }
 }

@@ -1,12 +1,17 @@
 package dev.lockstep.block.job;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import java.time.Duration;
-import org.jspecify.annotations.Nullable;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import java.util.function.Predicate;
 
 /// The options that all job drivers share.
 ///
@@ -69,13 +74,29 @@ public record LiveOptions(
     /// Fails the requests of a target or its descendants that wait for a disconnected peer.
     ///
     /// @param disk the guest's disk, whose requests keep waiting even if it is below the target
-    void stopWaiting(@Nullable Node target, Node disk) {
-        if (target != null && !graph.isAbove(disk, target)) {
-            if (target.bare() instanceof Abortable abortable) {
-                abortable.stopWaiting();
-            }
-            target.children().values().forEach(edge -> stopWaiting(graph.target(edge), disk));
+    void stopWaiting(Gate target, Node disk) {
+        abortables(target, node -> !graph.isAbove(disk, node)).forEach(Abortable::stopWaiting);
+    }
+
+    /// Closes the connections of a target that has requests in flight, unless they have other users.
+    void abortConnections(Gate target, BlockException cause) {
+        if (target.inFlight() > 0) {
+            abortables(target, node -> Set.copyOf(graph.users(node)).size() == 1)
+                    .forEach(each -> each.abort(cause));
         }
+    }
+
+    /// Lists the abortable devices below an edge that can be reached through accepted nodes.
+    private List<Abortable> abortables(Gate edge, Predicate<Node> accepted) {
+        List<Abortable> found = new ArrayList<>();
+        Node node = graph.target(edge);
+        if (node != null && accepted.test(node)) {
+            if (node.bare() instanceof Abortable abortable) {
+                found.add(abortable);
+            }
+            node.children().values().forEach(child -> found.addAll(abortables(child, accepted)));
+        }
+        return found;
     }
 
     String user() {

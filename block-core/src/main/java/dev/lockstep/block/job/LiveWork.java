@@ -35,8 +35,16 @@ public interface LiveWork {
         throw new BlockException(BlockException.Kind.INVALID, "this job has no copy mode: only mirrors can be changed");
     }
 
-    /// Called on cancellation, to fail target requests that wait for a disconnected peer.
+    /// Called on cancellation. Releases guest requests that wait for the target, and fails target requests that wait
+    /// for a disconnected peer. Must not block.
     default void stopWaiting() {}
+
+    /// Called if a cancelled or failed job does not end because a request hangs. Must not block.
+    ///
+    /// @return whether [#abort] may now be called although [#run] has not returned
+    default boolean abandon(BlockException cause) {
+        return false;
+    }
 
     /// Whether `on-error=ignore` skips unreadable data and fails the job at the end, instead of retrying.
     default boolean leavesOut() {

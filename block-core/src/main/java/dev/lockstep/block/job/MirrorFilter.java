@@ -1,16 +1,20 @@
 package dev.lockstep.block.job;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.WriteTracker;
 import java.nio.ByteBuffer;
 import java.util.Set;
+import java.util.function.Consumer;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
@@ -19,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 /// A write is marked after it completes and before it is acknowledged, so the copy that takes the mark reads the
 /// new data. In write-blocking mode, overlapping writes reach both disks in the same order. A write to a range that
 /// is being copied is only marked, since the copy may have read the older data.
-final class MirrorFilter extends FilterDevice implements WriteTracker {
+final class MirrorFilter extends FilterDevice implements WriteTracker, Abortable {
     private final DirtyClusters dirty;
     private final RangeLock ranges = new RangeLock();
 
@@ -46,8 +50,10 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
     /// The offset up to which the current pass is done. Set before [#copied] changes.
     private volatile LongSupplier copiedBytes = () -> 0;
 
-    /// Whether the target has rejected a non-blocking write.
-    private volatile boolean mirrorWaits;
+    /// The guest's requests to the target in write-blocking mode.
+    private final AbandonableCalls targetCalls = new AbandonableCalls();
+
+    private volatile Consumer<BlockException> onAbort = _ -> {};
 
     MirrorFilter(Gate source, int granularity) {
         super(source);
@@ -145,6 +151,20 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
         copied = nothing;
     }
 
+    /// Stops waiting for the target, and fails the job.
+    @Override
+    public void abort(BlockException cause) {
+        onAbort.accept(cause);
+        over = true;
+        mirror = null;
+        targetCalls.abandon(cause);
+    }
+
+    /// Sets the listener for [#abort]. It must not block.
+    void onAbort(Consumer<BlockException> listener) {
+        onAbort = listener;
+    }
+
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         ByteBuffer again = source.duplicate();
@@ -152,34 +172,28 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
                 offset,
                 source.remaining(),
                 () -> super.write(offset, source, flags),
-                target -> target.write(offset, again, flags));
+                target -> write(target, offset, again, flags));
     }
 
+    /// Writes copies of the data, because an abandoned write outlives the guest's buffer.
+    private void write(Gate target, long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        for (int done = 0; done < source.remaining(); done += CopyBuffers.BYTES) {
+            long at = offset + done;
+            int length = Math.min(CopyBuffers.BYTES, source.remaining() - done);
+            ByteBuffer copy = ByteBuffer.allocate(length).put(0, source, source.position() + done, length);
+            targetCalls.run(AbandonableCalls.UNLIMITED, () -> target.write(at, copy, flags));
+        }
+    }
+
+    /// Returns false in write-blocking mode, since even a buffered write to the target can hang.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        ByteBuffer again = source.duplicate();
         int length = source.remaining();
-        boolean mirrored = mirror != null;
-        try (RangeLock.Hold hold = mirrored ? ranges.tryExclusive(offset, length) : null) {
-            if ((mirrored && (hold == null || mirrorWaits)) || !super.writeNow(offset, source)) {
-                return false;
-            }
-            Gate target = mirrored ? mirror : null;
-            boolean required = target != null && !isOnlyNoted(offset, length);
-            if (target != null
-                    && required
-                    && succeeds(to -> mirrorWaits = !to.writeNow(offset, again), target)
-                    && !mirrorWaits) {
-                return true;
-            }
-            dirty.add(offset, length);
-            if (required && mirrorWaits) {
-                // The caller repeats the write on the blocking path, which waits for the mirror.
-                source.position(source.limit() - length);
-                return false;
-            }
-            return true;
+        if (mirror != null || !super.writeNow(offset, source)) {
+            return false;
         }
+        dirty.add(offset, length);
+        return true;
     }
 
     @Override
@@ -188,7 +202,9 @@ final class MirrorFilter extends FilterDevice implements WriteTracker {
                 offset,
                 length,
                 () -> super.zero(offset, length, flags),
-                target -> zero(target, offset, length, WriteFlag.without(flags, WriteFlag.FAST)));
+                target -> targetCalls.run(
+                        AbandonableCalls.UNLIMITED,
+                        () -> zero(target, offset, length, WriteFlag.without(flags, WriteFlag.FAST))));
     }
 
     private void zero(Gate target, long offset, long length, Set<WriteFlag> flags) throws BlockException {

@@ -16,6 +16,7 @@ import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.graph.StalledEdges;
 import java.io.UncheckedIOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -61,6 +62,7 @@ public final class MirrorWork implements LiveWork {
         this.source = source;
         this.mirror = mirror;
         Graph graph = options.graph();
+        StalledEdges.requireNone(graph, target);
         Gate claimed = graph.connect(
                 target, options.user(), graph.isAbove(source, target) ? Access.committing() : Access.shared(false));
         claim = claimed;
@@ -96,6 +98,7 @@ public final class MirrorWork implements LiveWork {
     @Override
     public void run(LiveJob running) throws BlockException {
         job = running;
+        filter.onAbort(running::fail);
         long spare = target().device().size() - size();
         // The base of a commit may be longer.
         if (spare < 0 || (spare > 0 && !options.graph().isAbove(source, target()))) {
@@ -210,7 +213,21 @@ public final class MirrorWork implements LiveWork {
 
     @Override
     public void stopWaiting() {
-        options.stopWaiting(options.graph().target(writing), inserted.below());
+        filter.abort(new BlockException(Kind.GONE, options.user() + " was cancelled"));
+        options.stopWaiting(writing, inserted.below());
+    }
+
+    /// A commit keeps its base until the request returns, so that no later job's write can be overwritten.
+    @Override
+    public boolean abandon(BlockException cause) {
+        filter.abort(cause);
+        Node target = options.graph().target(writing);
+        if (target == null || options.graph().isAbove(inserted.below(), target)) {
+            return false;
+        }
+        inserted.abandon(writing, cause);
+        options.abortConnections(writing, cause);
+        return true;
     }
 
     @Override

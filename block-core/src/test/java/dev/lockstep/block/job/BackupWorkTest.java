@@ -7,16 +7,22 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.memory.NullDevice;
+import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.LongStream;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -92,5 +98,43 @@ class BackupWorkTest {
         begin(work, true);
         assertNull(run(work));
         assertTrue(requests.get() < 10, requests::toString);
+    }
+
+    @Test
+    void an_incremental_backup_writes_only_dirty_clusters_of_a_fragmented_disk_in_use() throws Exception {
+        int cluster = 1 << 16;
+        BlockDevice fragmented = new FilterDevice(new MemoryDevice(8L * cluster)) {
+            @Override
+            public List<Extent> extents(long offset, long length) {
+                return LongStream.iterate(offset, at -> at < offset + length, at -> at + 4096)
+                        .limit(21)
+                        .mapToObj(at -> Extent.of(at, 4096, Extent.Kind.DATA))
+                        .toList();
+            }
+        };
+        byte[] ones = new byte[8 * cluster];
+        Arrays.fill(ones, (byte) 1);
+        fragmented.write(0, ByteBuffer.wrap(ones), WriteFlag.NONE);
+        Node source = new Node("source", "memory", "", fragmented, Map.of());
+        Node target = new Node("target", "memory", "", new MemoryDevice(8L * cluster), Map.of());
+        graph.add(source);
+        graph.add(target);
+        Gate guest = graph.connect(source, false);
+        LiveOptions options =
+                new LiveOptions(graph, "b", LiveOptions.ALL, LiveOptions.Requests.DEFAULT, "", Duration.ofMinutes(1));
+        BackupWork work = new BackupWork(options, source, target, false, false, 0);
+        ClusterBitmap dirty = new ClusterBitmap(8);
+        dirty.set(1);
+        dirty.set(5);
+        work.copyOnly(dirty, cluster);
+        begin(work, true);
+        guest.write(4L * cluster, ByteBuffer.allocate(3 * cluster), WriteFlag.NONE);
+        assertNull(run(work));
+
+        ByteBuffer copy = ByteBuffer.allocate(8 * cluster);
+        target.device().read(0, copy);
+        for (int index = 0; index < 8; index++) {
+            assertEquals(dirty.get(index) ? 1 : 0, copy.get(index * cluster), "cluster " + index);
+        }
     }
 }

@@ -431,6 +431,28 @@ class LiveJobTest {
 
     @ParameterizedTest
     @EnumSource
+    void a_cancelled_job_ends_while_its_target_hangs_and_cleans_up_afterwards(JobType kind) throws Exception {
+        LiveJob job = job(kind, onError(OnError.REPORT));
+        // A second user keeps the job from aborting the target's requests.
+        Gate _ = graph.connect(copy, "reader", Access.shared(true));
+        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE, Operation.ZERO));
+        job.setStallTimeout(Duration.ofMillis(10));
+        job.start();
+        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
+        job.cancel(true);
+        job.awaitEnd();
+        assertTrue(job.isCancelled());
+        held.remove();
+        await().atMost(AWAIT_TIMEOUT)
+                .until(() -> graph.nodes().stream()
+                        .allMatch(node -> !node.name().startsWith("#")
+                                && !graph.users(node).contains("job 'j'")));
+        assertEquals(Status.CONCLUDED, job.status());
+        assertArrayEquals(expected, bytes(guest));
+    }
+
+    @ParameterizedTest
+    @EnumSource
     void graph_changes_wait_for_the_writes_of_a_job(JobType kind) throws Exception {
         LiveJob job = job(kind, onError(OnError.REPORT));
         FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE, Operation.ZERO));

@@ -339,6 +339,7 @@ public final class NbdCommand implements Callable<Integer> {
     private void close(
             @Nullable KernelDevice attached, @Nullable NbdServer server, OpenImage opened, @Nullable PidFile pid)
             throws IOException {
+        monitor.cancelJobs();
         try (pid;
                 monitor;
                 server;

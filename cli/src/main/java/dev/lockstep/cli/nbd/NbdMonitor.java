@@ -104,6 +104,13 @@ final class NbdMonitor implements Closeable {
         }
     }
 
+    /// Cancels the jobs, so that no client's request waits for their targets.
+    void cancelJobs() {
+        if (running != null) {
+            running.daemon().cancelJobs();
+        }
+    }
+
     /// Stops what monitor commands have started, and closes the disk. All clients have disconnected.
     @Override
     public void close() throws IOException {

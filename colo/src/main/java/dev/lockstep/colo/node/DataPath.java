@@ -229,6 +229,7 @@ final class DataPath implements AutoCloseable {
     private void fail(BlockException cause) {
         guest.gate().fail(cause);
         secondary.buffers().ifPresent(it -> it.failFlushes(new BlockException(Kind.IO, cause.getMessage())));
+        nodes.abortJobs(cause);
     }
 
     /// Stops waiting for a disk that may never answer.

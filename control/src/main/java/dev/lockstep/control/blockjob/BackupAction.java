@@ -20,6 +20,7 @@ import dev.lockstep.control.job.JobCommands;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
@@ -65,6 +66,9 @@ final class BackupAction implements TransactionAction {
 
     private BackupWork work(Node source) throws IOException {
         Sync sync = sync();
+        if (asked.cbwTimeout() < 0 || asked.cbwTimeout() > Integer.MAX_VALUE) {
+            throw new QmpException("Parameter 'cbw-timeout' expects seconds from 0 to %d".formatted(Integer.MAX_VALUE));
+        }
         Capabilities can = source.device().capabilities();
         if (asked.discardSource() && (can.readOnly() || can.discard() != Support.NATIVE)) {
             throw new QmpException(
@@ -81,7 +85,13 @@ final class BackupAction implements TransactionAction {
         copies = List.of(target);
         Long least = asked.xPerf() == null ? null : asked.xPerf().minClusterSize();
         return new BackupWork(
-                options, source, target, asked.compress(), asked.discardSource(), least == null ? 0 : least);
+                options,
+                source,
+                target,
+                asked.compress(),
+                asked.discardSource(),
+                least == null ? 0 : least,
+                Duration.ofSeconds(asked.cbwTimeout()));
     }
 
     @Override

@@ -144,6 +144,12 @@ public final class CopyCommands {
                     otherwise = "false")
             boolean discardSource,
 
+            @Argument(
+                    value = "Seconds that a guest's write waits for the target before the backup fails; 0 for no limit."
+                            + " Only in Lockstep.",
+                    otherwise = "20")
+            long cbwTimeout,
+
             @Argument("Performance options.") @Nullable Performance xPerf) {}
 
     /// Arguments of `blockdev-backup`.

@@ -259,16 +259,21 @@ public final class JobCommands implements LiveListener {
         new LiveJob(id, type, terms, work, this).start();
     }
 
-    /// Cancels all jobs and waits for them, up to a time-out for each.
-    public void close() {
+    /// Cancels all jobs without waiting for them. Guest requests that wait for a job's target continue.
+    public void cancelAll() {
         for (LiveJob job : jobs) {
             try {
                 job.cancel(true);
             } catch (BlockException _) {
                 // The job is already ending.
             }
-            job.awaitEnd(Drain.TIMEOUT);
         }
+    }
+
+    /// Cancels all jobs and waits for them, up to a time-out for each.
+    public void close() {
+        cancelAll();
+        jobs.forEach(job -> job.awaitEnd(Drain.TIMEOUT));
     }
 
     private LiveJob find(String id) throws QmpException {

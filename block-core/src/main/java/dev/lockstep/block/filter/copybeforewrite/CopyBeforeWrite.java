@@ -1,5 +1,6 @@
 package dev.lockstep.block.filter.copybeforewrite;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
@@ -7,6 +8,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.snapshotaccess.SnapshotSource;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
 import java.nio.ByteBuffer;
@@ -17,11 +19,15 @@ import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// A filter that preserves the clusters of a disk before they change. The package description explains its locking.
-public final class CopyBeforeWrite extends FilterDevice implements SnapshotSource {
+public final class CopyBeforeWrite extends FilterDevice implements SnapshotSource, Abortable {
+    /// The time-out applies to each part of this size, so that a long zero or discard request does not exceed it.
+    private static final long STEP_BYTES = 16 << 20;
+
     private final BufferOverlay before;
     private final Gate snapshot;
     private final OnCbwError onError;
-    private final CopyTimeout deadline;
+    private final Duration timeout;
+    private final AbandonableCalls copies = new AbandonableCalls();
 
     /// The clusters that were changed through the filter.
     private final ClusterBitmap changed;
@@ -30,6 +36,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     private final ClusterBitmap discarded;
 
     private volatile Consumer<BlockException> onRefusal = _ -> {};
+    private volatile Consumer<BlockException> onStall = _ -> {};
     private volatile boolean keepsAll;
     private volatile LongSupplier left;
     private volatile @Nullable BlockException broken;
@@ -50,7 +57,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         this.before = before;
         this.snapshot = Gate.readOnly(before);
         this.onError = onError;
-        this.deadline = new CopyTimeout(timeout);
+        this.timeout = timeout;
         changed = new ClusterBitmap(Math.ceilDiv(before.size(), (long) before.clusterBytes()));
         discarded = new ClusterBitmap(changed.size());
         left = () -> before.size() - before.heldBytes();
@@ -69,7 +76,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// Preserves only the clusters that contain a marked range. Called before the first request.
     ///
     /// @param granularity bytes per bit
-    void keepOnly(ClusterBitmap marked, long granularity) {
+    public void keepOnly(ClusterBitmap marked, long granularity) {
         ClusterBitmap kept = new ClusterBitmap(discarded.size());
         kept.cover(marked, granularity, clusterBytes(), size());
         for (long from = kept.nextClear(0), to; from < kept.size(); from = kept.nextClear(to)) {
@@ -81,6 +88,26 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
     /// Sets the source of [#leftBytes]. By default that is everything not yet preserved.
     public void copies(LongSupplier bytesLeft) {
         left = bytesLeft;
+    }
+
+    /// Sets the listener for a copy that times out and for [#abort]. It must not block.
+    public void onStall(Consumer<BlockException> listener) {
+        onStall = listener;
+    }
+
+    /// Whether old data was lost, so that the snapshot cannot be read.
+    public boolean isBroken() {
+        return broken != null;
+    }
+
+    /// Stops preserving old data. The error policy applies to the requests that wait for a copy and to later ones. A
+    /// filter without a time-out is not affected.
+    @Override
+    public void abort(BlockException cause) {
+        if (!timeout.isZero()) {
+            onStall.accept(cause);
+            copies.abandon(cause);
+        }
     }
 
     /// Ignores discards of the snapshot, because the old data is a backup.
@@ -173,7 +200,7 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
 
     @Override
     public void close() throws BlockException {
-        deadline.awaitLate();
+        copies.awaitLate();
     }
 
     private void note(long offset, long length) {
@@ -184,14 +211,46 @@ public final class CopyBeforeWrite extends FilterDevice implements SnapshotSourc
         return Math.ceilDiv(end, (long) clusterBytes());
     }
 
+    /// Skips discarded clusters, which may already hold newer data.
+    private void copyWanted(long start, long end) throws BlockException {
+        for (long at = start; at < end; ) {
+            long stop = Math.min(end, at + STEP_BYTES);
+            long cluster = at / clusterBytes();
+            boolean wanted = !discarded.get(cluster);
+            while (++cluster * clusterBytes() < stop) {
+                if (discarded.get(cluster) == wanted) {
+                    stop = cluster * clusterBytes();
+                }
+            }
+            if (wanted) {
+                copy(at, stop - at);
+            }
+            at = stop;
+        }
+    }
+
+    private void copy(long offset, long length) throws BlockException {
+        if (before.preserved(offset, length)) {
+            return;
+        }
+        if (timeout.isZero()) {
+            before.preserve(offset, length);
+        } else {
+            copies.run(timeout, () -> before.preserve(offset, length));
+        }
+    }
+
     private void preserve(long offset, long length) throws BlockException {
-        if (broken != null || isAllDiscarded(offset, length)) {
+        if (broken != null) {
             return;
         }
         try {
-            deadline.await(() -> before.preserve(offset, length));
+            copyWanted(offset, offset + length);
             note(offset, length);
         } catch (BlockException e) {
+            if (e.kind() == Kind.TIMEOUT) {
+                onStall.accept(e);
+            }
             if (onError == OnCbwError.BREAK_SNAPSHOT) {
                 String reason = "%s: the snapshot is lost because old data could not be preserved: %s"
                         .formatted(description(), e.getMessage());

@@ -1,0 +1,114 @@
+package dev.lockstep.block;
+
+import dev.lockstep.block.BlockException.Kind;
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
+
+/// Runs calls to storage that may hang on threads of their own, so that the callers can stop waiting. Thread-safe.
+///
+/// A request cannot be cancelled, so an abandoned call continues in the background. It must not use its caller's
+/// buffers.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public final class AbandonableCalls {
+    /// No time-out.
+    public static final Duration UNLIMITED = Duration.ofDays(36_500);
+
+    private final Set<Running> running = ConcurrentHashMap.newKeySet();
+    private final AtomicReference<@Nullable BlockException> abandoned = new AtomicReference<>();
+
+    /// A call to storage.
+    @FunctionalInterface
+    public interface Call {
+        /// Runs the call.
+        void run() throws BlockException;
+    }
+
+    /// Runs a call and waits for it. An interrupt does not end the wait; the interrupt status is preserved.
+    ///
+    /// @throws BlockException the call's error, `TIMEOUT`, or the cause given to [#abandon]
+    public void run(Duration timeout, Call call) throws BlockException {
+        Running started = new Running(call);
+        running.add(started);
+        BlockException cause = abandoned.get();
+        if (cause != null) {
+            running.remove(started);
+            throw cause.again();
+        }
+        Thread.startVirtualThread(started);
+        if (!acquire(started.wakeUp, timeout)) {
+            throw new BlockException(Kind.TIMEOUT, "no response within %d s".formatted(timeout.toSeconds()));
+        }
+        cause = started.isDone ? started.failure : abandoned.get();
+        if (cause != null) {
+            throw cause.again();
+        }
+    }
+
+    /// Makes all current and future calls fail for their callers, without blocking. The first cause is kept.
+    public void abandon(BlockException cause) {
+        abandoned.compareAndSet(null, cause);
+        running.forEach(each -> each.wakeUp.release());
+    }
+
+    /// Waits for the calls that timed out, unless they are abandoned. No call may start meanwhile.
+    public void awaitLate() {
+        for (Running each : running) {
+            if (abandoned.get() == null && !each.isDone) {
+                each.wakeUp.acquireUninterruptibly();
+            }
+        }
+    }
+
+    private static boolean acquire(Semaphore wakeUp, Duration timeout) {
+        long end = System.nanoTime() + timeout.toNanos();
+        boolean interrupted = false;
+        try {
+            while (true) {
+                try {
+                    return wakeUp.tryAcquire(end - System.nanoTime(), TimeUnit.NANOSECONDS);
+                } catch (InterruptedException _) {
+                    interrupted = true;
+                }
+            }
+        } finally {
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
+    }
+
+    private final class Running implements Runnable {
+        private final Call call;
+
+        /// Released when the call ends or is abandoned.
+        private final Semaphore wakeUp = new Semaphore(0);
+
+        private volatile @Nullable BlockException failure;
+        private volatile boolean isDone;
+
+        Running(Call call) {
+            this.call = call;
+        }
+
+        @Override
+        public void run() {
+            try {
+                call.run();
+            } catch (BlockException e) {
+                failure = e;
+            } catch (RuntimeException | Error e) {
+                failure = new BlockException(Kind.IO, "internal error: " + e, e);
+            }
+            isDone = true;
+            running.remove(this);
+            wakeUp.release();
+        }
+    }
+}
