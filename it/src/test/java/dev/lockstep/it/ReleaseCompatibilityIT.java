@@ -190,6 +190,11 @@ class ReleaseCompatibilityIT {
                 assertEquals(write <= id ? write : 0, readFile("restored.raw", (write - 1) * MIB));
             }
         }
+        // The old and the new backups are one history, and the old images can be merged.
+        assertTrue(Lockstep.succeed(words("backup prune --repo %1$s/backups --keep-last 1"))
+                .contains("kept 1 of 3"));
+        Lockstep.succeed(words("backup restore --repo %1$s/backups --force %1$s/restored.raw"));
+        assertEquals(-1, Files.mismatch(directory.resolve("restored.raw"), directory.resolve("disk.raw")));
     }
 
     private void checkDaemon(int port) throws IOException {

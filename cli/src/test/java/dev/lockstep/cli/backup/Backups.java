@@ -43,6 +43,7 @@ final class Backups {
     /// The settings of later runs.
     boolean compress;
 
+    boolean full;
     boolean sameDisk;
 
     @Nullable
@@ -113,7 +114,7 @@ final class Backups {
             expected.put(repository.nextId(), contents);
             BackupRun.Request request = new BackupRun.Request(
                     List.of(),
-                    false,
+                    full,
                     sameDisk,
                     compress,
                     new DataListener(DataListener.LOOPBACK, null, DataListener.Tls.OFF),

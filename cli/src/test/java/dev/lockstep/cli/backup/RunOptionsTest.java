@@ -1,0 +1,206 @@
+package dev.lockstep.cli.backup;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.util.Base64;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Compression, encryption, hooks and the other options of `backup run`.
+@Slow
+class RunOptionsTest {
+    private static final int CLUSTER = 64 << 10;
+    private static final int SIZE = 64 * CLUSTER;
+
+    @TempDir
+    Path tempDir;
+
+    private Backups backups(int diskBytes) throws IOException {
+        try (RandomAccessFile disk = new RandomAccessFile(tempDir + "/a.raw", "rw")) {
+            disk.setLength(diskBytes);
+        }
+        return new Backups(tempDir.resolve("repo"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"plain", "compressed", "encrypted"})
+    @NeedsPeers
+    void qemu_img_reads_the_chains_before_and_after_a_prune(String kind) throws Exception {
+        Backups backups = backups(SIZE);
+        backups.compress = kind.equals("compressed");
+        // The key is binary, so its passphrase is in Base64. The manual's example has a text key.
+        byte[] bytes = new byte[32];
+        bytes[1] = -1;
+        Path key =
+                Files.write(tempDir.resolve("passphrase"), Base64.getEncoder().encode(bytes));
+        if (kind.equals("encrypted")) {
+            backups.key = new EncryptionKey(Files.write(tempDir.resolve("key"), bytes));
+        }
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            // Every cluster has both data and a hole.
+            for (long at = 8192; at < SIZE; at += CLUSTER) {
+                Backups.write(disks.uri("a"), at, 4096, 'x');
+            }
+            for (int id = 1; id <= 4; id++) {
+                Backups.write(disks.uri("a"), (long) id * CLUSTER, 3 * CLUSTER, id % 3);
+                backups.run(disks.address, disks.uri("a"));
+            }
+        }
+        assertQemuReads(backups, "000004-a.qcow2", key);
+        backups.prune(new RepositoryFiles(), 2, 4);
+        assertEquals(List.of("000002-a.qcow2", "000004-a.qcow2"), backups.imageFiles());
+        for (String file : backups.imageFiles()) {
+            assertQemuReads(backups, file, key);
+        }
+    }
+
+    private void assertQemuReads(Backups backups, String file, Path key) throws Exception {
+        Path path = backups.directory.resolve(file);
+        StringBuilder image = new StringBuilder("driver=qcow2,file.filename=" + path);
+        for (int depth = 0;
+                backups.key != null && depth < backups.manifest().chain(file).size();
+                depth++) {
+            image.append(",").append("backing.".repeat(depth)).append("encrypt.key-secret=key");
+        }
+        String source = "--object secret,id=key,file=%s --image-opts %s".formatted(key, image);
+        Host.run("sh", "-c", "qemu-img check -q %1$s && qemu-img convert %1$s %2$s/out".formatted(source, tempDir));
+        assertArrayEquals(
+                Objects.requireNonNull(backups.expected.get(Integer.parseInt(file.substring(0, 6))))
+                        .get("a"),
+                Files.readAllBytes(tempDir.resolve("out")));
+        boolean readable = Files.readString(path, StandardCharsets.ISO_8859_1).contains("x".repeat(4096));
+        assertFalse(readable && (backups.compress || backups.key != null), file);
+        if (backups.compress) {
+            assertTrue(Host.run("qemu-img", "info", path.toString()).contains("compression type: zstd"));
+            assertTrue(Files.size(path) < 8 * CLUSTER, file);
+        }
+    }
+
+    @Test
+    void an_encrypted_repository_accepts_only_its_key() throws Exception {
+        Backups backups = backups(CLUSTER + 512);
+        String key = "--key-file=" + Files.writeString(tempDir.resolve("key"), "k".repeat(32));
+        String wrong = "--key-file=" + Files.writeString(tempDir.resolve("wrong"), "k".repeat(32) + "\n");
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            String monitor = "--monitor=" + disks.address;
+            backups.assertFails("together", "run", monitor, "--encrypt");
+            backups.assertFails("cannot compress an encrypted image", "run", monitor, "--encrypt", key, "--compress");
+            backups.assertSucceeds("run", monitor);
+            for (int value = 1; value <= 2; value++) {
+                Backups.write(disks.uri("a"), CLUSTER, 100, value);
+                backups.assertSucceeds("run", monitor, "--encrypt", key);
+            }
+            backups.assertFails("the repository is encrypted", "run", monitor);
+            backups.assertFails("does not unlock", "run", monitor, "--encrypt", wrong, "--full");
+        }
+        assertEquals(List.of("000002-a.qcow2"), backups.manifest().chain("000002-a.qcow2"));
+        backups.assertSucceeds("verify");
+        backups.assertFails("does not unlock", "verify", wrong);
+        Path out = Files.writeString(tempDir.resolve("out"), "old");
+        backups.assertFails("pass --key-file", "restore", "--force", out.toString());
+        assertEquals("old", Files.readString(out));
+        backups.assertFails("pass --key-file", "prune", "--keep-last=1");
+        assertEquals(List.of(2, 3), backups.ids());
+        backups.assertSucceeds("prune", "--keep-last=1", key);
+        backups.assertSucceeds("restore", "--force", key, out.toString());
+        assertEquals(-1, Files.mismatch(out, tempDir.resolve("a.raw")));
+    }
+
+    @Test
+    void the_guest_is_thawed_whichever_step_fails() throws Exception {
+        Backups backups = backups(SIZE);
+        Path log = tempDir.resolve("log");
+        String freeze = "--freeze=echo freeze >>" + log;
+        String thaw = "--thaw=echo thaw >>" + log;
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            String monitor = "--monitor=" + disks.address;
+            backups.assertFails("together", "run", monitor, freeze);
+            backups.assertFails("--freeze command failed: exit status 3", "run", monitor, freeze + "; exit 3", thaw);
+            assertEquals(List.of(), backups.imageFiles());
+            backups.assertFails("may still be frozen", "run", monitor, freeze, thaw + "; false");
+            backups.assertSucceeds("run", monitor, freeze, thaw);
+        }
+        assertEquals("freeze\nthaw\n".repeat(3), Files.readString(log));
+        assertEquals(List.of(1, 2), backups.ids());
+    }
+
+    @Test
+    void no_create_requires_a_repository_and_all_files_are_private() throws Exception {
+        Backups backups = backups(SIZE);
+        Files.createDirectory(backups.directory);
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            String[] options = {"--monitor=" + disks.address, "--no-create"};
+            backups.assertFails("Mount its file system", "run", options);
+            assertEquals(List.of(), files(backups.directory));
+            backups.assertSucceeds("init");
+            backups.assertSucceeds("run", options);
+            backups.assertSucceeds("run", options);
+        }
+        backups.assertSucceeds("init");
+        backups.assertSucceeds("prune", "--keep-last=1");
+        backups.assertSucceeds("restore", backups.directory + "/restored");
+        assertEquals(4, files(backups.directory).size());
+        for (Path file : files(backups.directory)) {
+            assertEquals("rw-------", PosixFilePermissions.toString(Files.getPosixFilePermissions(file)));
+        }
+    }
+
+    private static List<Path> files(Path directory) throws IOException {
+        try (Stream<Path> files = Files.list(directory)) {
+            return files.toList();
+        }
+    }
+
+    @Test
+    void a_listener_that_other_hosts_can_reach_admits_only_the_holder_of_the_key() throws Exception {
+        Address remote = Address.parse("192.0.2.1:4000");
+        Address listen = Address.parse("192.0.2.2:0");
+        assertThrows(UsageError.class, () -> DataListener.of(listen, remote, false, false));
+        assertEquals(
+                DataListener.Tls.REQUIRED,
+                DataListener.of(listen, remote, true, false).tls());
+        assertEquals(
+                DataListener.Tls.PREFERRED,
+                DataListener.of(listen, remote, false, true).tls());
+        try (TargetServer targets =
+                        new TargetServer(new DataListener(DataListener.LOOPBACK, null, DataListener.Tls.REQUIRED));
+                ServedDisks disks = new ServedDisks(tempDir)) {
+            ObjectNode options = targets.export(
+                            new Source("n", 512, List.of(new Source.Part("n", "n", "n", 0, 512, "", Map.of()))),
+                            List.of(new Gate(new MemoryDevice(512))))
+                    .put("node-name", "target");
+            for (ObjectNode refused : List.<ObjectNode>of(
+                    options.deepCopy().without(TargetServer.KEY_OPTION),
+                    options.deepCopy().put(TargetServer.KEY_OPTION, "ab".repeat(32)))) {
+                assertTrue(assertThrows(IOException.class, () -> disks.execute("blockdev-add", refused.toString()))
+                        .toString()
+                        .contains("TLS"));
+            }
+            disks.execute("blockdev-add", options.toString());
+        }
+    }
+}

@@ -1,0 +1,166 @@
+package dev.lockstep.cli.backup;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Host;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Random;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Backups of disks that are resized, added, renamed, moved or removed, and of different disks with one name.
+@Slow
+class SourceTest {
+    private static final int CLUSTER = 64 << 10;
+    private static final int SIZE = 8 * CLUSTER;
+
+    @TempDir
+    Path tempDir;
+
+    private Backups backups() {
+        return new Backups(tempDir.resolve("repo"));
+    }
+
+    @BeforeEach
+    void createDisks() throws IOException {
+        Random random = new Random(Seeds.get());
+        for (String file : List.of("a.raw", "b.raw")) {
+            byte[] bytes = new byte[SIZE];
+            random.nextBytes(bytes);
+            Files.write(tempDir.resolve(file), bytes);
+        }
+    }
+
+    /// Serves files, writes to each and backs them up. Returns the type of each disk's backup.
+    private String run(Backups backups, String... files) throws Exception {
+        try (ServedDisks disks = new ServedDisks(tempDir, files)) {
+            List<String> names =
+                    Stream.of(files).map(file -> file.split("[=.]", -1)[0]).toList();
+            for (String name : names) {
+                Backups.write(disks.uri(name), 0, 512, 1 + backups.expected.size());
+            }
+            backups.run(disks.address, names.stream().map(disks::uri).toArray(NbdUri[]::new));
+        }
+        Manifest manifest = backups.manifest();
+        return String.join(
+                " ",
+                manifest.backups().getLast().disks().stream()
+                        .map(disk -> BackupList.type(manifest.image(disk.file())))
+                        .toList());
+    }
+
+    @Test
+    void another_disk_with_the_same_name_is_rejected_until_the_user_confirms_it() throws Exception {
+        Backups backups = backups();
+        run(backups, "disk=a.raw");
+        assertTrue(assertThrows(IOException.class, () -> run(backups, "disk=b.raw"))
+                .toString()
+                .matches(".*it is .*b.raw.* are of .*a.raw.*--same-disk.*"));
+        assertEquals("incremental", run(backups, "disk=a.raw"));
+        Files.delete(tempDir.resolve("a.raw.bitmaps"));
+        assertEquals("full", run(backups, "disk=a.raw"));
+        backups.sameDisk = true;
+        assertEquals("full", run(backups, "disk=b.raw"));
+        backups.assertSucceeds("prune", "--keep-last=1");
+        assertEquals(List.of(4), backups.assertRestorable());
+    }
+
+    @Test
+    void a_history_follows_a_disk_that_is_added_renamed_moved_and_removed() throws Exception {
+        Backups backups = backups();
+        assertEquals("full", run(backups, "a.raw"));
+        assertEquals("incremental full", run(backups, "a.raw", "b.raw"));
+        assertEquals("incremental incremental", run(backups, "a=b.raw", "b=a.raw"));
+        for (String suffix : List.of("", ".bitmaps")) {
+            Files.move(tempDir.resolve("a.raw" + suffix), tempDir.resolve("c.raw" + suffix));
+        }
+        assertEquals("incremental", run(backups, "c.raw"));
+        assertEquals("incremental", run(backups, "c.raw"));
+        assertEquals(List.of(1, 2, 3, 4, 5), backups.assertRestorable());
+        backups.assertSucceeds("prune", "--keep-last=1");
+        assertEquals(List.of(3, 5), backups.assertRestorable());
+        backups.assertFails("no disk is currently named 'b'", "prune", "--keep-last=1", "--forget-disk=b");
+        backups.assertSucceeds("prune", "--keep-last=1", "--forget-disk=a");
+        assertEquals(List.of(5), backups.assertRestorable());
+        assertEquals(List.of("000005-c.qcow2"), backups.imageFiles());
+    }
+
+    @Test
+    void a_backup_of_format_1_is_pinned_if_it_may_be_of_another_disk() throws Exception {
+        Backups backups = backups();
+        run(backups, "disk=a.raw");
+        Path file = backups.directory.resolve(Manifest.FILE);
+        ObjectNode manifest = ((ObjectNode) Json.parse(Files.readString(file))).put("version", 1);
+        for (String added : List.of("pinned", "history", "source", "compressed", "encrypted")) {
+            manifest.findParents(added).forEach(parent -> ((ObjectNode) parent).remove(added));
+        }
+        Files.writeString(file, Json.text(manifest));
+        assertEquals("full", run(backups, "disk=b.raw"));
+        backups.assertReported("pinning backup 1");
+        backups.assertSucceeds("prune", "--keep-last=1");
+        assertEquals(List.of(1, 2), backups.assertRestorable());
+    }
+
+    @ParameterizedTest
+    @ValueSource(ints = {SIZE / 2, SIZE - 512})
+    void a_disk_that_was_shrunk_and_grown_again_is_restored_correctly(int shrunk) throws Exception {
+        Backups backups = backups();
+        try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
+            backups.run(disks.address, disks.uri("a"));
+            for (int size : List.of(shrunk, SIZE)) {
+                disks.execute("block_resize", "{'node-name': 'a-node', 'size': %d}".formatted(size));
+            }
+            // A later write to the last cluster must not hide the shrink.
+            if (shrunk == SIZE / 2) {
+                Backups.write(disks.uri("a"), SIZE - 512, 512, 1);
+            }
+        }
+        assertEquals(shrunk == SIZE / 2 ? "full" : "incremental", run(backups, "a.raw"));
+        assertEquals("incremental", run(backups, "a.raw"));
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
+    }
+
+    @Test
+    @NeedsPeers
+    void a_shrink_by_qemu_img_is_detected() throws Exception {
+        Backups backups = backups();
+        String image = tempDir + "/a.qcow2";
+        Host.run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", tempDir + "/a.raw", image);
+        run(backups, "a.qcow2");
+        assertEquals("incremental", run(backups, "a.qcow2"));
+        Host.run("qemu-img", "resize", "--shrink", image, "" + SIZE / 2);
+        Host.run("qemu-img", "resize", image, "" + SIZE);
+        assertEquals("full", run(backups, "a.qcow2"));
+        backups.assertReported("a was shrunk and grown again");
+        assertEquals(List.of(1, 2, 3), backups.assertRestorable());
+    }
+
+    @Test
+    void a_node_that_cannot_store_a_bitmap_gets_a_warning_without_monitor_advice() throws Exception {
+        Backups backups = backups();
+        try (ServedDisks disks = new ServedDisks(tempDir)) {
+            disks.execute(
+                    "blockdev-add", "{'driver': 'file', 'node-name': 'n', 'filename': '%s/a.raw'}".formatted(tempDir));
+            disks.execute("block-export-add", "{'type': 'nbd', 'id': 'n', 'node-name': 'n'}");
+            backups.run(disks.address, disks.uri("n"));
+            assertEquals("incremental", backups.run(disks.address, disks.uri("n")));
+        }
+        backups.assertReported("after a restart of the server will be full: only an image");
+        assertEquals(List.of(1, 2), backups.assertRestorable());
+    }
+}

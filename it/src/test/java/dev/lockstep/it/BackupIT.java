@@ -1,0 +1,139 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.NeedsRoot;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// `lockstep backup` as a process: signals, hooks, `serve`, read-only storage and a server on another host.
+@NeedsPeers
+class BackupIT {
+    private static final String NBD = "nbd -t -f raw -k @/nbd --monitor unix:@/mon @/disk.raw";
+    private static final String RUN = "backup run --repo @/repo --monitor unix:@/mon";
+
+    @TempDir
+    private Path directory;
+
+    @BeforeEach
+    void createDisk() throws IOException {
+        Files.writeString(directory.resolve("disk.raw"), "a".repeat(4 << 20));
+    }
+
+    /// Splits a command line, in which `@` is the test's directory, and appends arguments that contain spaces.
+    private String[] words(String line, String... more) {
+        return Stream.concat(Stream.of(line.split(" ")), Stream.of(more))
+                .map(word -> word.replace("@", directory.toString()))
+                .toArray(String[]::new);
+    }
+
+    private List<String> repositoryFiles() throws IOException {
+        try (Stream<Path> files = Files.list(directory.resolve("repo"))) {
+            return files.map(file -> file.getFileName().toString()).sorted().toList();
+        }
+    }
+
+    private void terminate(Process process, String file, String text) throws InterruptedException {
+        try {
+            await().atMost(Lockstep.RUN_LIMIT)
+                    .ignoreExceptions()
+                    .until(() -> Files.readString(directory.resolve(file)).contains(text));
+            process.destroy();
+            assertTrue(process.waitFor(1, TimeUnit.MINUTES));
+            assertNotEquals(0, process.exitValue());
+        } finally {
+            process.destroyForcibly();
+        }
+    }
+
+    @Test
+    void a_terminated_run_thaws_the_guest_and_leaves_nothing_behind() throws Exception {
+        try (Lockstep _ = Lockstep.start(words(NBD))) {
+            Path output = directory.resolve("output");
+            terminate(Lockstep.launch(output, words(RUN + " --speed 1")), "output", "%");
+            assertEquals(List.of("lock", "manifest.json"), repositoryFiles());
+            for (String query : List.of("query-jobs", "query-named-block-nodes")) {
+                assertFalse(Lockstep.succeed(words("ctl --monitor unix:@/mon " + query))
+                        .contains("backup-"));
+            }
+            String[] frozen = words(RUN, "--freeze=echo frozen >@/state; sleep 600", "--thaw=echo thawed >@/state");
+            terminate(Lockstep.launch(output, frozen), "state", "frozen");
+            assertEquals("thawed\n", Files.readString(directory.resolve("state")));
+            assertEquals(List.of("lock", "manifest.json"), repositoryFiles());
+        }
+    }
+
+    @Test
+    void a_served_backup_has_the_disk_between_its_hooks_and_survives_a_prune() throws Exception {
+        String write = "qemu-io -f raw -c 'write -P %d 0 1M' 'nbd+unix:///?socket=@/nbd'";
+        try (Lockstep _ = Lockstep.start(words(NBD))) {
+            Lockstep.succeed(words(
+                    RUN,
+                    "--freeze=" + write.formatted(1) + " && cp @/disk.raw @/frozen",
+                    "--thaw=" + write.formatted(2)));
+            Lockstep.succeed(words(RUN));
+        }
+        try (Lockstep served = Lockstep.start(words("backup serve --repo @/repo --at 1"))) {
+            Lockstep.succeed(words("backup prune --repo @/repo --keep-last 1"));
+            Peer.run(words("qemu-img compare -f raw -F raw @/frozen", served.uri()))
+                    .expectSuccess();
+            assertTrue(Peer.run("nbdinfo", served.uri()).output().contains("is_read_only: true"));
+            assertEquals(0, served.terminate());
+        }
+    }
+
+    @Test
+    @NeedsRoot
+    void a_read_only_repository_without_a_lock_file_is_read_even_after_an_unfinished_commit() throws Exception {
+        try (Lockstep _ = Lockstep.start(words(NBD))) {
+            Lockstep.succeed(words(RUN));
+        }
+        String script = """
+            cd @/repo; rm lock
+            mv 000001-disk.qcow2 000001-disk.qcow2.$(sha256sum 000001-disk.qcow2 | cut -c-16)
+            cd @; mount --bind -o ro repo repo; export LOCKSTEP_NO_BUILD=1
+            for command in list verify 'prune --dry-run --keep-last 1' 'restore out'; do
+                "$0" backup $command --repo repo
+            done
+            cmp out disk.raw
+            """;
+        Peer.run(words("unshare --mount sh -ec", script, Lockstep.ROOT + "/lockstep"))
+                .expectSuccess();
+    }
+
+    @Test
+    @NeedsRoot
+    void a_server_on_another_host_delivers_the_data_over_tls() throws Exception {
+        Files.writeString(directory.resolve("keys.psk"), "qemu:" + "ab".repeat(32) + "\n");
+        try (Namespace server = new Namespace();
+                Namespace client = new Namespace()) {
+            server.connect(client, 1);
+            Peer.run(server.lockstep(words("daemon --daemonize --object tls-creds-psk,id=tls,dir=@,endpoint=server"
+                            + " --chardev socket,id=c,host=10.77.1.1,port=4000,server=on,wait=off,tls-creds=tls"
+                            + " --monitor chardev=c"
+                            + " --blockdev driver=raw,node-name=disk,file.driver=file,file.filename=@/disk.raw")))
+                    .expectSuccess();
+            client.run(words("iptables -A INPUT -m string --algo bm --string " + "a".repeat(32)))
+                    .expectSuccess();
+            String run = "backup run --repo @/repo --disk disk --full --monitor 10.77.1.1:4000 --tls-psk @/keys.psk";
+            Peer.run(client.lockstep(words(run))).expectSuccess();
+            Peer.run(client.lockstep(words(run + " --listen 0.0.0.0:0"))).expectSuccess();
+            String counters = client.run("iptables", "-v", "-S", "INPUT").output();
+            assertTrue(counters.matches("(?s).*-A INPUT [^\n]*-c 0 0.*"), counters);
+        }
+        Lockstep.succeed(words("backup restore --repo @/repo @/out"));
+        assertEquals(-1, Files.mismatch(directory.resolve("out"), directory.resolve("disk.raw")));
+    }
+}
