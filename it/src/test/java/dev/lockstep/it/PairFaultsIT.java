@@ -89,6 +89,21 @@ class PairFaultsIT {
     }
 
     @Test
+    void the_rate_of_a_resync_is_limited_and_can_be_raised_while_it_runs() throws IOException {
+        Guest.run(pair.primaryDisk.toString(), "write -P 1 0 8M");
+        pair.startSecondary();
+        pair.startPrimary("--sync", "full", "--resync-rate", "1k");
+        Pair.awaitState(pair.secondaryMonitor(), "syncing");
+        assertErrorContains(
+                Lockstep.run("colo", "resync", "--rate", "0", "--monitor", pair.secondaryMonitor()),
+                "set the rate on the primary");
+        Lockstep.run("colo", "resync", "--rate", "0", "--wait", "--monitor", pair.primaryMonitor())
+                .expectSuccess();
+        Pair.awaitState(pair.primaryMonitor(), "running");
+        assertDisksEqualAfterCheckpoint();
+    }
+
+    @Test
     void a_primary_killed_during_a_checkpoint_leaves_a_valid_checkpoint() throws Exception {
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.util.BitSet;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
@@ -42,6 +43,20 @@ class JoiningTest {
         ReplicaState replaced = longAfterStart(DiskIdentity.UNKNOWN);
         assertTrue(replaced.isIdle());
         assertTrue(Advice.of(replaced).orElseThrow().text().contains("not copied automatically"));
+    }
+
+    @Test
+    void a_full_resync_marks_everything_before_it_stores_a_baseline_that_shows_it_unfinished() {
+        Step step = start(new StartDecision.Join(false), StoredState.of(Optional.empty()), SyncMode.FULL);
+        step = replied(step, known(Optional.empty()));
+        step = replied(step, new Message.Joined(PEER_ID));
+        step = next(step, new Event.Done(step.node().operation.ticket()));
+        assertEquals(new Action.InvalidatePeer(), step.actions().getFirst());
+        Action.Store store = assertInstanceOf(Action.Store.class, step.actions().getLast());
+        Identity identity = store.record().identity();
+        Identity later = identity.branch(new Nonce(1, 1));
+        assertTrue(new Diverged(store.lastSynced().orElseThrow(), new BitSet()).isOfUnfinishedResync(later));
+        assertFalse(new Diverged(identity.generation(), new BitSet()).isOfUnfinishedResync(later));
     }
 
     @Test
