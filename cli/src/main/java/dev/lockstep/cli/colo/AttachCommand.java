@@ -72,6 +72,9 @@ final class AttachCommand implements Callable<Integer> {
     private Duration clientTimeout = NodeOptions.CLIENT_TIMEOUT_DEFAULT;
 
     @Mixin
+    private VhostUserOption vhostUser = new VhostUserOption();
+
+    @Mixin
     private PairTlsOptions tls = new PairTlsOptions();
 
     @Mixin
@@ -101,6 +104,7 @@ final class AttachCommand implements Callable<Integer> {
             AttachedVolume volume = AttachedVolume.start(
                     nodes, export.absolute(), monitor == null ? null : monitor.absolute(), credentials, clientTimeout);
             socketAccess.applyTo(List.of(export), volume::close);
+            vhostUser.serve(volume::serve, socketAccess, volume::close);
             metrics.serve(volume::execute, volume::close);
             return new ServerProcess.Server(Sides.readyLine(volume.exports()), volume::awaitQuit, volume::close);
         });

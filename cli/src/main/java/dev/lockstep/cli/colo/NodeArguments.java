@@ -1,6 +1,7 @@
 package dev.lockstep.cli.colo;
 
 import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
@@ -65,6 +66,10 @@ public final class NodeArguments {
     /// Returns the value of `--export`.
     public Address export() {
         return replica.export();
+    }
+
+    SocketAccess socketAccess() {
+        return replica.socketAccess();
     }
 
     /// Runs a server until its process ends.

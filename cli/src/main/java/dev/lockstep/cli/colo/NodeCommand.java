@@ -1,6 +1,7 @@
 package dev.lockstep.cli.colo;
 
 import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Optional;
@@ -55,13 +56,22 @@ final class NodeCommand implements Callable<Integer> {
                     + " A node that is restarted meanwhile is not fenced. Default: 10.")
     private @Nullable Duration fenceDelay;
 
+    @Mixin
+    private VhostUserOption vhostUser = new VhostUserOption();
+
     @Spec
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        return node.run(spec.qualifiedName(), this::addTo, NodeArguments.Started::nodeOnly);
+        return node.run(spec.qualifiedName(), this::addTo, this::start);
+    }
+
+    private NodeArguments.Started start(NodeOptions options) throws IOException, InterruptedException {
+        ReplicaNode started = ReplicaNode.start(options);
+        vhostUser.serve(started::serve, node.socketAccess(), started::close);
+        return new NodeArguments.Started(started, started::awaitQuit, started::close);
     }
 
     private void addTo(NodeOptions.Builder builder) {

@@ -188,6 +188,10 @@ final class ReplicaOptions {
     @Mixin
     private SocketAccess socketAccess = new SocketAccess();
 
+    SocketAccess socketAccess() {
+        return socketAccess;
+    }
+
     Address export() {
         return export;
     }

@@ -16,10 +16,12 @@ import dev.lockstep.colo.secondary.TargetExports;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.colo.volume.Forwarder;
 import dev.lockstep.colo.volume.PrimaryVolume;
+import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.colo.volume.Volume;
 import dev.lockstep.colo.volume.VolumeDisk;
 import dev.lockstep.colo.volume.VolumeProtocol;
 import dev.lockstep.control.Daemon;
+import dev.lockstep.export.WriteBuffering;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.MarkedBytes;
@@ -122,6 +124,18 @@ final class NodeExports {
         if (forwarder != null) {
             forwarder.start();
         }
+    }
+
+    /// Also exports a disk of the volume as a vhost-user-blk device.
+    void serve(VhostUserSocket socket) throws IOException {
+        if (volume == null) {
+            throw new IOException("--vhost-user-blk needs sync or checkpoint mode; in colo mode, use --export");
+        }
+        socket.serve(
+                volume,
+                clients,
+                () -> nodes.parts().stream()
+                        .allMatch(part -> WriteBuffering.survivesKill(daemon.graph(), part.edge())));
     }
 
     /// Offers the disks of a new path.

@@ -19,6 +19,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.store.DiskMarks;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
@@ -167,6 +168,13 @@ public final class ReplicaNode implements Side {
             throw new IllegalStateException("the node was not configured for a supervisor");
         }
         return new SupervisedNode(options, executor, monitor);
+    }
+
+    /// Also exports a disk as a vhost-user-blk device, until the node is closed.
+    ///
+    /// @hidden
+    public void serve(VhostUserSocket socket) throws IOException {
+        executor.exports().serve(socket);
     }
 
     @Override

@@ -86,6 +86,11 @@ public final class AttachedVolume implements AutoCloseable {
         server.listen();
     }
 
+    /// Also exports a disk as a vhost-user-blk device.
+    public void serve(VhostUserSocket socket) throws IOException {
+        socket.serve(volume, server, () -> false);
+    }
+
     /// Returns the URI of each disk, with the port that was chosen.
     public List<NbdUri> exports() {
         return server.uris();

@@ -3,6 +3,7 @@ package dev.lockstep.colo.volume;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -13,6 +14,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -31,6 +33,7 @@ public final class ClientServer implements Exports {
     private final Supplier<Optional<String>> refusal;
     private final NbdServer server;
     private final Set<Runnable> connections = ConcurrentHashMap.newKeySet();
+    private final List<VhostUserServer> devices = new CopyOnWriteArrayList<>();
     private volatile Address address;
     private volatile Exports offered = Exports.of();
     private volatile @Nullable Sessions sessions;
@@ -54,6 +57,12 @@ public final class ClientServer implements Exports {
     void offer(List<Export> exports, @Nullable Sessions perConnection) {
         sessions = perConnection;
         offered = Exports.of(exports.toArray(Export[]::new));
+        devices.forEach(VhostUserServer::announceSize);
+    }
+
+    /// Adds a vhost-user-blk export of one of the disks, which is closed with this server.
+    void add(VhostUserServer device) {
+        devices.add(device);
     }
 
     public void listen() throws IOException {
@@ -111,8 +120,16 @@ public final class ClientServer implements Exports {
     ///
     /// @param failRequests fails the requests that are waiting, after their clients are gone
     public void close(Runnable failRequests) {
+        devices.forEach(VhostUserServer::hangUp);
         server.hangUp();
         failRequests.run();
         server.closeNow();
+        try {
+            for (VhostUserServer device : devices) {
+                device.close();
+            }
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
     }
 }

@@ -188,6 +188,17 @@ public final class Volume implements AutoCloseable {
         return routeNumber;
     }
 
+    /// Returns the history of the last primary that a route led to, or null before the first route.
+    @Nullable
+    Identity history() {
+        lock.lock();
+        try {
+            return history;
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Whether a primary's history is older than that of the last route, so that it has been replaced.
     boolean isSuperseded(Identity identity) {
         lock.lock();

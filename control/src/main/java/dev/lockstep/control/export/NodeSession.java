@@ -5,10 +5,9 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.raw.RawDevice;
+import dev.lockstep.export.WriteBuffering;
 import dev.lockstep.export.vhost.DiskSession;
 import dev.lockstep.nbd.Export;
-import java.util.Set;
-import org.jspecify.annotations.Nullable;
 
 /// A node of the daemon as the disk of a vhost-user-blk export. It loses writes only when the process is killed, so
 /// its lease never ends.
@@ -17,24 +16,6 @@ import org.jspecify.annotations.Nullable;
 /// @param writethrough whether every write is flushed before it is acknowledged
 record NodeSession(Graph graph, Gate edge, Export export, boolean writethrough)
         implements DiskSession, DiskSession.Lease {
-    /// The drivers that keep neither data nor metadata of a completed write in this process.
-    private static final Set<String> UNBUFFERED = Set.of(
-            "file",
-            "host_device",
-            "raw",
-            "luks",
-            "nbd",
-            "null-co",
-            "null-aio",
-            "quorum",
-            "throttle",
-            "copy-on-read",
-            "copy-before-write",
-            "preallocate",
-            "repagent",
-            "delay",
-            "blkdebug");
-
     @Override
     public Lease leaseNow() {
         return this;
@@ -58,13 +39,7 @@ record NodeSession(Graph graph, Gate edge, Export export, boolean writethrough)
     /// The export flushes when a connection ends, so unflushed writes mean that an earlier process was killed.
     @Override
     public boolean lacksWrites(byte[] history, boolean unflushed) {
-        return unflushed && !writethrough && buffersWrites(graph.target(edge));
-    }
-
-    private boolean buffersWrites(@Nullable Node node) {
-        return node == null
-                || !UNBUFFERED.contains(node.driver())
-                || node.children().values().stream().map(graph::target).anyMatch(this::buffersWrites);
+        return unflushed && !writethrough && !WriteBuffering.survivesKill(graph, edge);
     }
 
     @Override

@@ -200,16 +200,13 @@ final class ExportedFile {
         }
     }
 
-    /// Rounds the size up if the image format holds only whole sectors.
+    /// Rounds the size up, because files and image formats hold only whole sectors.
     private void resize(long bytes) throws IOException {
         try {
-            space.resize(bytes);
+            space.resize(Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES);
         } catch (IOException e) {
-            if (FuseError.numberOf(e) != FuseError.EINVAL || bytes % SECTOR_BYTES == 0) {
-                LOG.warn("cannot resize {} to {} bytes: {}", disk.description(), bytes, e.getMessage());
-                throw e;
-            }
-            resize(Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES);
+            LOG.warn("cannot resize {} to {} bytes: {}", disk.description(), bytes, e.getMessage());
+            throw e;
         }
     }
 

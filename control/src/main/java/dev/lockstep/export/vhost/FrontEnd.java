@@ -12,6 +12,7 @@ import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.slf4j.event.Level;
 
 /// The connection of one front end. One thread runs [#serve] and then [#close].
 final class FrontEnd implements VirtQueue.Device, AutoCloseable {
@@ -220,7 +221,9 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
         try {
             disk.handOver();
         } catch (BlockException e) {
-            LOG.warn("{}: cannot flush the guest's last writes: {}", name, e.getMessage());
+            // A volume is closed before its exports are. The ledger keeps the writes as unflushed.
+            LOG.atLevel(e.kind() == BlockException.Kind.GONE ? Level.DEBUG : Level.WARN)
+                    .log("{}: cannot flush the guest's last writes: {}", name, e.getMessage());
         }
     }
 

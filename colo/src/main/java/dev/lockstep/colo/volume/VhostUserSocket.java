@@ -1,0 +1,40 @@
+package dev.lockstep.colo.volume;
+
+import dev.lockstep.export.vhost.DeviceOptions;
+import dev.lockstep.export.vhost.VhostUserServer;
+import dev.lockstep.nbd.Export;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.function.BooleanSupplier;
+
+/// Where one disk of a volume is exported as a vhost-user-blk device.
+///
+/// @param disk the name of the disk; empty if the volume has only one
+/// @hidden
+public record VhostUserSocket(String disk, Path path) {
+    /// Parses `[DISK=]PATH`.
+    public static VhostUserSocket parse(String text) {
+        int equals = text.indexOf('=');
+        boolean named = equals > 0 && text.lastIndexOf('/', equals) < 0;
+        return new VhostUserSocket(
+                named ? text.substring(0, equals) : "", Path.of(named ? text.substring(equals + 1) : text));
+    }
+
+    /// Listens until the client server is closed. The disk's name is the device's serial number.
+    ///
+    /// @param survivesKill whether this host's disks keep their unflushed writes when the process is killed
+    public void serve(Volume volume, ClientServer server, BooleanSupplier survivesKill) throws IOException {
+        List<String> names = server.list().stream().map(Export::name).toList();
+        String name = disk.isEmpty() && names.size() == 1 ? names.getFirst() : disk;
+        if (!names.contains(name)) {
+            throw new IOException(
+                    "cannot export a disk on %s: write --vhost-user-blk DISK=PATH, where DISK is one of: %s"
+                            .formatted(path, String.join(", ", names)));
+        }
+        server.add(VhostUserServer.listen(
+                path,
+                () -> new VolumeSession(volume, server, name, survivesKill),
+                new DeviceOptions(name, DeviceOptions.SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
+    }
+}

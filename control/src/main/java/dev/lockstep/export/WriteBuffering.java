@@ -1,0 +1,39 @@
+package dev.lockstep.export;
+
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import java.util.Set;
+
+/// Knows which disks can lose completed writes when the process is killed.
+///
+/// @hidden
+public final class WriteBuffering {
+    /// The drivers that keep neither data nor metadata of a completed write in this process.
+    private static final Set<String> UNBUFFERED = Set.of(
+            "file",
+            "host_device",
+            "raw",
+            "luks",
+            "nbd",
+            "null-co",
+            "null-aio",
+            "quorum",
+            "throttle",
+            "copy-on-read",
+            "copy-before-write",
+            "preallocate",
+            "repagent",
+            "delay",
+            "blkdebug");
+
+    private WriteBuffering() {}
+
+    /// Returns whether the unflushed writes through an edge are known to have left the process.
+    public static boolean survivesKill(Graph graph, Gate edge) {
+        Node node = graph.target(edge);
+        return node != null
+                && UNBUFFERED.contains(node.driver())
+                && node.children().values().stream().allMatch(child -> survivesKill(graph, child));
+    }
+}
