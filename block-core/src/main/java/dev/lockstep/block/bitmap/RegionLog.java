@@ -202,7 +202,8 @@ public final class RegionLog implements Closeable {
         name(copy);
     }
 
-    private void name(UUID copy) throws BlockException {
+    /// Sets the baseline and keeps the marks.
+    void name(UUID copy) throws BlockException {
         file.write(0, header(copy), WriteFlag.NONE);
         file.flush();
         baseline = copy;

@@ -16,7 +16,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 /// A bitmap that cannot be written does not stop the guest. It is **disabled** instead: its file is
 /// invalidated, so that the whole disk is resynchronised after a crash.
 ///
-/// Any thread may mark. The caller serialises [#rebase], [#disown], [#settle] and [#clear].
+/// Any thread may mark. The caller serialises [#rebase], [#moveBaseline], [#disown], [#settle] and
+/// [#clear].
 ///
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
@@ -116,6 +117,15 @@ public final class WriteIntentBitmap implements Closeable {
         try {
             log.rebase(generation);
             disabled.set(false);
+        } catch (BlockException e) {
+            disable(e);
+        }
+    }
+
+    /// Refers to another generation, whose replica differs at most in the marked regions.
+    public void moveBaseline(UUID generation) throws BlockException {
+        try {
+            log.name(generation);
         } catch (BlockException e) {
             disable(e);
         }

@@ -104,13 +104,24 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// Makes the log refer to the generation in which the peer was last in sync, or to none. It is called
     /// before each store of a record.
     ///
-    /// @return whether that changed, so that everything is marked until the next [#compact]
+    /// @return whether that changed, so that the next [#compact] should clear every mark that it can
     public boolean rebase(Optional<Nonce> lastSynced) throws BlockException {
         baseline.acquireUninterruptibly();
         try {
-            return log != null && log.rebase(lastSynced);
+            // A crash right after the change must not turn a partial resync into a full one.
+            return log != null && log.rebase(lastSynced, isAllUncopied());
         } finally {
             baseline.release();
+        }
+    }
+
+    /// Whether [#invalidate] may have added clusters that have no mark.
+    private boolean isAllUncopied() {
+        lock.lock();
+        try {
+            return uncopied.count() == uncopied.size();
+        } finally {
+            lock.unlock();
         }
     }
 

@@ -107,15 +107,19 @@ final class PairIntentLog implements AutoCloseable {
 
     /// Sets or removes the baseline. Must not run concurrently with [#clear].
     ///
-    /// @return whether a new baseline was set, which marks every region
-    boolean rebase(Optional<Nonce> wholeIn) throws BlockException {
+    /// @param marksAll whether the peer may differ outside the marks. A first baseline always marks every region
+    /// @return whether a new baseline was set
+    boolean rebase(Optional<Nonce> wholeIn, boolean marksAll) throws BlockException {
         if (log.isDisabled() || wholeIn.equals(wholeIn())) {
             return false;
         }
-        if (wholeIn.isEmpty()) {
+        Optional<UUID> next = wholeIn.map(it -> new UUID(it.high(), it.low()));
+        if (next.isEmpty()) {
             log.disown();
+        } else if (marksAll || wholeIn().isEmpty()) {
+            log.rebase(next.get());
         } else {
-            log.rebase(new UUID(wholeIn.get().high(), wholeIn.get().low()));
+            log.moveBaseline(next.get());
         }
         return wholeIn.isPresent() && !log.isDisabled();
     }

@@ -32,15 +32,27 @@ class PairIntentLogTest {
     private final FaultDevice device = new FaultDevice(new Gate(new MemoryDevice(1 << 20)));
     private Path file;
     private PairIntentLog log;
+    private FaultDevice.Rule broken;
 
     @BeforeEach
     void begin() throws IOException {
         file = Files.createFile(directory.resolve("disk.regions"));
         log = new PairIntentLog(file, RegionLog.open(device, DISK_BYTES), IoGuard.NONE, DISK_BYTES);
-        assertTrue(log.rebase(LAST_SYNCED));
+        assertTrue(log.rebase(LAST_SYNCED, false));
         log.marked(0, DISK_BYTES / RegionLog.REGION_BYTES).stream().forEach(log::clear);
         log.flush();
-        FaultDevice.Rule _ = device.add(Fault.error(Kind.IO).on(Operation.FLUSH));
+        broken = device.add(Fault.error(Kind.IO).on(Operation.FLUSH));
+    }
+
+    @Test
+    void a_new_baseline_keeps_the_marks_unless_the_peer_may_differ_everywhere() throws BlockException {
+        broken.remove();
+        long regions = DISK_BYTES / RegionLog.REGION_BYTES;
+        log.mark(0, 1);
+        assertTrue(log.rebase(Optional.of(new Nonce(5, 6)), false));
+        assertEquals(1, log.marked(0, regions).cardinality());
+        assertTrue(log.rebase(Optional.of(new Nonce(7, 8)), true));
+        assertEquals(regions, log.marked(0, regions).cardinality());
     }
 
     @Test
@@ -51,7 +63,7 @@ class PairIntentLogTest {
 
     @Test
     void the_state_is_stored_even_if_the_bitmap_cannot_be_rebased() throws BlockException {
-        assertFalse(log.rebase(Optional.of(new Nonce(3, 4))));
+        assertFalse(log.rebase(Optional.of(new Nonce(3, 4)), false));
         assertAbandoned();
     }
 
