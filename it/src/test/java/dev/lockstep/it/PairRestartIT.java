@@ -74,9 +74,10 @@ class PairRestartIT {
         buffers = directory.resolve("SIDE.buffers") + " --durable";
         startPair();
         long longer = SIZE + (10 << 20);
-        String[] resize = {"colo", "resize", "--monitor", at("a.mon"), "" + longer};
+
         try (Writers _ = new Writers(node("a").uri(), random, history, WRITTEN)) {
-            Process asked = Lockstep.launch(directory.resolve("asked"), resize);
+            Process asked = Lockstep.launch(
+                    directory.resolve("asked"), "colo", "resize", "--monitor", at("a.mon"), "" + longer);
             boolean _ = asked.waitFor(random.nextInt(2_000), TimeUnit.MILLISECONDS);
             String victim = random.nextBoolean() ? "a" : "b";
             System.out.println("kill " + victim);
@@ -84,10 +85,10 @@ class PairRestartIT {
             start(victim);
             int _ = asked.waitFor();
         }
-        await().atMost(TIMEOUT).until(() -> List.of(state("a"), state("b")).equals(List.of("running", "running")));
-        Lockstep.succeed(resize);
+        awaitPair();
+        Lockstep.succeed("colo", "resize", "--monitor", primaryMonitor(), "" + longer);
         Guest.run(node("a").uri(), "write -P 7 %d 1M".formatted(SIZE + (5 << 20)));
-        Lockstep.succeed("colo", "verify", "--monitor", at("a.mon"));
+        Lockstep.succeed("colo", "verify", "--monitor", primaryMonitor());
         for (String node : List.of("a", "b")) {
             try (RandomAccessFile disk = disk(node)) {
                 assertEquals(longer, disk.length(), node);
@@ -150,7 +151,7 @@ class PairRestartIT {
     }
 
     private void verify() throws IOException {
-        Lockstep.succeed("colo", "checkpoint", "--monitor", at("a.mon"));
+        Lockstep.succeed("colo", "checkpoint", "--monitor", primaryMonitor());
         for (String node : List.of("a", "b")) {
             byte[] written = new byte[WRITTEN];
             try (RandomAccessFile disk = disk(node)) {
@@ -165,7 +166,14 @@ class PairRestartIT {
     }
 
     private void awaitPair() {
-        await().atMost(TIMEOUT).untilAsserted(() -> assertEquals("running", state("a"), () -> "" + nodes));
+        await().atMost(TIMEOUT)
+                .untilAsserted(() ->
+                        assertEquals(List.of("running", "running"), List.of(state("a"), state("b")), () -> "" + nodes));
+    }
+
+    /// A primary that was killed hands over when it restarts.
+    private String primaryMonitor() {
+        return at(Pair.status(at("a.mon")).get("role").asText().equals("primary") ? "a.mon" : "b.mon");
     }
 
     private String state(String node) {
