@@ -96,6 +96,12 @@ class PairBackupTest {
         Objects.requireNonNull(nodes.remove("a")).close();
         assertEquals("incremental", run(backups, "b"), backups.reported::toString);
         assertEquals(6, backups.assertRestorable().size());
+        List<String> sources = backups.manifest()
+                .allDisks()
+                .map(disk -> String.valueOf(disk.source()))
+                .distinct()
+                .toList();
+        assertTrue(sources.toString().matches("\\[the pair \\p{XDigit}{32}]"), sources::toString);
     }
 
     private void start(String host, String peer) throws IOException {
