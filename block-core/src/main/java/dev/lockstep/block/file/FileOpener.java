@@ -28,7 +28,7 @@ final class FileOpener {
             FileLock lock = new FileLock(fd, stat.character() ? options.with(Locking.OFF) : options);
             boolean _ = lock.claim(() -> options.readOnly() ? Claim.READ : Claim.WRITE);
             if (PageCache.evictsOnOpen()) {
-                PageCache.evict(fd, options.path());
+                PageCache.evict(fd, options.path().toString());
             }
             OpenFile file = OpenFile.of(fd, options.cache().direct(), lock);
             if (file.length() < 0) {

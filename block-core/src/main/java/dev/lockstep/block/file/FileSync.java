@@ -74,8 +74,7 @@ final class FileSync {
     /// Evicts the pages that were dirty or in use when a sync failed. It blocks if there was such a failure.
     void beforeClose() {
         if (unsynced != null && unsynced.hasLosses()) {
-            int _ = Posix.fdatasync(file.fd());
-            Posix.evictCleanPages(file.fd());
+            PageCache.evict(file.fd(), device.description());
         }
     }
 }

@@ -19,11 +19,12 @@ public final class PageCache {
     private PageCache() {}
 
     /// Writes back the dirty pages of a file and evicts all its pages. It does nothing if the file cannot be
-    /// opened. Call it before taking a `java.nio` lock on the file, because closing a descriptor releases that.
+    /// opened for writing. Call it before taking a `java.nio` lock on the file, because closing a descriptor
+    /// releases that lock.
     public static void evict(Path file) {
-        int fd = Posix.open(file.toString(), Posix.O_RDONLY | Posix.O_CLOEXEC | Posix.O_NONBLOCK, 0);
+        int fd = Posix.open(file.toString(), Posix.O_RDWR | Posix.O_CLOEXEC | Posix.O_NONBLOCK, 0);
         if (fd >= 0) {
-            evict(fd, file);
+            evict(fd, file.toString());
             Posix.close(fd);
         }
     }
@@ -40,12 +41,13 @@ public final class PageCache {
     }
 
     /// Writes back and evicts the pages of an open file. It blocks.
-    static void evict(int fd, Path file) {
+    static void evict(int fd, String file) {
         int result = Posix.fdatasync(fd);
         // A file that cannot be synced returns EINVAL.
         if (result < 0 && !Errno.EINVAL.is(result)) {
             LOG.warn("{}: writes that were not flushed are lost: {}", file, Errno.text(result));
         }
         Posix.evictCleanPages(fd);
+        StaleExtents.remove(fd);
     }
 }

@@ -13,7 +13,9 @@ import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 
 /// The directory of durable buffers, which is created if it is missing. Open files are locked, so two
 /// nodes cannot share them. Not thread-safe.
@@ -83,8 +85,14 @@ final class BufferFolder implements DurableBuffers.Files {
     }
 
     @Override
+    public void closeAll(String prefix) {
+        List<String> names =
+                opened.keySet().stream().filter(name -> name.startsWith(prefix)).toList();
+        names.forEach(name -> Objects.requireNonNull(opened.remove(name)).close());
+    }
+
+    @Override
     public void close() {
-        opened.values().forEach(FileDevice::close);
-        opened.clear();
+        closeAll("");
     }
 }

@@ -2,6 +2,7 @@ package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.colo.GuestGate;
@@ -95,7 +96,14 @@ public final class CheckpointBuffers {
     /// Creates the buffers for the next swap, and names them after a checkpoint.
     void prepare(Identity checkpoint) throws BlockException {
         prepare();
-        source.name(Objects.requireNonNull(fresh), checkpoint);
+        try {
+            source.name(Objects.requireNonNull(fresh), checkpoint);
+        } catch (BlockException e) {
+            if (Flusher.isPermanent(e)) {
+                fresh = null;
+            }
+            throw e;
+        }
     }
 
     /// Creates the buffers for the next swap, unless they exist or are not needed.

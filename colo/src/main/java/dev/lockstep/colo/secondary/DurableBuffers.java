@@ -3,6 +3,7 @@ package dev.lockstep.colo.secondary;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -34,6 +35,9 @@ final class DurableBuffers implements BufferSource {
 
         /// Durably deletes a file, if it exists.
         void delete(String name) throws BlockException;
+
+        /// Closes the files whose names begin with a prefix. Later calls of [#open] open them again.
+        default void closeAll(String prefix) {}
 
         @Override
         void close();
@@ -111,7 +115,7 @@ final class DurableBuffers implements BufferSource {
             if (sets.isEmpty()) {
                 throw new BlockException(Kind.GONE, "the buffers are closed");
             }
-            Layers made = sets.get(nextSet).fresh(disk, budget);
+            Layers made = emptyNextSet(disk, budget);
             nextSet = (nextSet + 1) % sets.size();
             // Allocate now: the next checkpoint must succeed even if these buffers fill the file system.
             sets.get(nextSet).prepare(disk);
@@ -121,19 +125,46 @@ final class DurableBuffers implements BufferSource {
         }
     }
 
+    /// Files whose sync has failed stay unusable while they are open, so they are opened again.
+    private Layers emptyNextSet(Gate disk, ByteBudget budget) throws BlockException {
+        try {
+            return sets.get(nextSet).fresh(disk, budget);
+        } catch (BlockException e) {
+            // A closed file is left by an earlier attempt that could not open the set.
+            if (!Flusher.isPermanent(e) && e.kind() != Kind.GONE) {
+                throw e;
+            }
+            files.closeAll(SETS.get(nextSet) + ".");
+            sets.set(nextSet, new BufferSet(files, SETS.get(nextSet)));
+            return sets.get(nextSet).fresh(disk, budget);
+        }
+    }
+
     @Override
     public void name(Layers fresh, Identity checkpoint) throws BlockException {
         lock.lock();
         try {
             for (BufferSet set : sets) {
                 if (set.isUsedBy(fresh)) {
-                    set.name(checkpoint);
+                    name(set, checkpoint);
                     return;
                 }
             }
             throw new BlockException(Kind.GONE, "these buffers were released");
         } finally {
             lock.unlock();
+        }
+    }
+
+    private void name(BufferSet set, Identity checkpoint) throws BlockException {
+        try {
+            set.name(checkpoint);
+        } catch (BlockException e) {
+            if (Flusher.isPermanent(e)) {
+                // The caller discards these buffers, and the other set still holds the checkpoint.
+                nextSet = sets.indexOf(set);
+            }
+            throw e;
         }
     }
 
