@@ -74,7 +74,6 @@ final class StandardErrorLogger extends LegacyAbstractLogger {
             }
             relation = "Caused by: ";
         }
-        System.err.print(text);
-        System.err.flush();
+        Log.write(text.toString());
     }
 }

@@ -2,6 +2,7 @@ package dev.lockstep.cli.colo;
 
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.DiskArgument;
+import dev.lockstep.cli.common.Log;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
@@ -211,6 +212,7 @@ final class ReplicaOptions {
         } catch (IllegalArgumentException e) {
             throw new UsageError(String.valueOf(e.getMessage()));
         }
+        Log.neverBlock();
         return ServerProcess.run(command, () -> {
             NodeArguments.Started server = starter.start(options);
             socketAccess.applyTo(List.of(export), server.closing());

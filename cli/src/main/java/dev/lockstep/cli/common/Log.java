@@ -1,5 +1,6 @@
 package dev.lockstep.cli.common;
 
+import java.time.Duration;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
@@ -25,7 +26,35 @@ public final class Log {
     /// The lowest level that is logged.
     private static volatile int threshold = Level.WARN.toInt();
 
+    /// The longest wait for a blocked log. It is well below a pair's default heartbeat time-out.
+    private static final Duration WRITE_TIMEOUT = Duration.ofMillis(250);
+
+    /// Null while the threads that log write their entries themselves.
+    private static volatile @Nullable LogWriter writer;
+
     private Log() {}
+
+    /// Keeps a blocked standard error from stopping the threads that log, from now on.
+    public static void neverBlock() {
+        if (writer == null) {
+            writer = new LogWriter(Log::print, WRITE_TIMEOUT);
+        }
+    }
+
+    /// Writes an entry to standard error.
+    public static void write(String entry) {
+        LogWriter current = writer;
+        if (current == null) {
+            print(entry);
+        } else {
+            current.accept(entry);
+        }
+    }
+
+    private static void print(String entry) {
+        System.err.print(entry);
+        System.err.flush();
+    }
 
     /// Sets the level.
     ///

@@ -133,7 +133,7 @@ final class PairIntentLog implements AutoCloseable {
 
     /// Stores the cleared marks.
     void flush() throws BlockException {
-        log.flush();
+        guard.run("write-intent bitmap " + file, log::flush);
     }
 
     /// Closes the bitmap, and deletes its file if it has no baseline.
