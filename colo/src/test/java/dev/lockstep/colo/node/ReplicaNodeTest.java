@@ -137,6 +137,35 @@ class ReplicaNodeTest {
     }
 
     @Test
+    void a_full_secondary_takes_over_from_a_full_primary_and_serves_reads() throws Exception {
+        startPair(it -> it);
+        try (RemoteDevice client = open("a")) {
+            write(client, 1);
+            failWrites("a", Kind.NO_SPACE);
+            failWrites("b", Kind.NO_SPACE);
+            assertEquals(
+                    Kind.NO_SPACE,
+                    assertThrows(BlockException.class, () -> write(client, 2)).kind());
+            assertEquals(1, read(client));
+        }
+    }
+
+    @Test
+    void a_primary_with_a_failed_disk_keeps_its_role_if_the_secondary_cannot_flush() throws Exception {
+        startPair(it -> it);
+        try (RemoteDevice client = open("a")) {
+            write(client, 1);
+            client.flush();
+            failWrites("a", Kind.NO_SPACE);
+            Objects.requireNonNull(devices.get("b"))
+                    .add(Fault.error(Kind.NO_SPACE).on(Operation.FLUSH));
+            assertThrows(BlockException.class, () -> write(client, 2));
+            assertEquals(Role.PRIMARY, node("a").status().role());
+            assertEquals(1, read(client));
+        }
+    }
+
+    @Test
     void a_third_host_follows_the_primary() throws Exception {
         startPair(it -> it);
         try (AttachedVolume attached = AttachedVolume.start(
