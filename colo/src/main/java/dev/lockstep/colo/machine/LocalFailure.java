@@ -50,11 +50,20 @@ final class LocalFailure {
         }
         if (t.node.role == Role.SECONDARY) {
             t.node.lostUnflushedWrites |= failed.flush();
-        } else if (t.node.hasSuccessor()) {
+        } else if (mayHandOver(t)) {
             handOver(t, reason);
         } else if (t.node.state == State.SYNCING) {
             PrimarySide.lost(t, reason);
         }
+    }
+
+    /// Whether the secondary has every acknowledged write. That also holds while the primary stores the clean end of
+    /// the session for a switchover or a resize, and neither node serves.
+    private static boolean mayHandOver(Transition t) {
+        return t.node.hasSuccessor()
+                || (t.node.operation instanceof Operation.Leaving leaving
+                        && leaving.stage() == Operation.Leaving.Stage.STORING
+                        && !(leaving.order() instanceof Order.Quit));
     }
 
     private static void handOver(Transition t, String reason) {
@@ -69,7 +78,7 @@ final class LocalFailure {
             Joining.abandon(t, join, reason);
             return;
         }
-        if (t.node.hasSuccessor()) {
+        if (mayHandOver(t)) {
             handOver(t, reason);
         }
         fail(t, reason);
