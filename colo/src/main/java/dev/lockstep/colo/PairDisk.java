@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.Drivers;
@@ -25,8 +26,8 @@ public final class PairDisk implements AutoCloseable {
     ///
     /// @param format the image format, or null to probe it
     public static PairDisk open(Path disk, @Nullable String format) throws IOException {
-        OpenImage image = OpenImage.open(
-                new Disks.Disk("", disk.toString(), format).tree(), Inherited.NOTHING.withUnmap(true), Drivers.all());
+        OpenImage image = ExclusiveDevices.claimingOnOpen(() -> OpenImage.open(
+                new Disks.Disk("", disk.toString(), format).tree(), Inherited.NOTHING.withUnmap(true), Drivers.all()));
         image.warnOfGuesses();
         return new PairDisk(image);
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -164,8 +165,8 @@ public final class PairNodes implements AutoCloseable {
     }
 
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
-        Opened opened = PageCache.evictingOnOpen(() ->
-                Drivers.all().open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)));
+        Opened opened = PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() ->
+                Drivers.all().open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true))));
         if (warns) {
             OpenImage.warnOfGuesses(opened);
         }

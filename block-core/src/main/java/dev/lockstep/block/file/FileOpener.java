@@ -14,7 +14,7 @@ final class FileOpener {
 
     static OpenFile open(FileOptions options) throws BlockException {
         // Without O_NONBLOCK, opening a FIFO would wait for its other end.
-        int access = options.readOnly() ? Posix.O_RDONLY : Posix.O_RDWR;
+        int access = options.readOnly() ? Posix.O_RDONLY : Posix.O_RDWR | (ExclusiveDevices.claimsOnOpen() ? Posix.O_EXCL : 0);
         int direct = options.cache().direct() ? Posix.O_DIRECT : 0;
         int flags = access | direct | Posix.O_CLOEXEC | Posix.O_NONBLOCK;
         int fd = HeldFile.open(options.path().toString(), flags);
@@ -120,6 +120,8 @@ final class FileOpener {
             advice = "; its file system does not support direct I/O, so choose cache=writeback";
         } else if (Errno.EACCES.is(result) && FdSets.contains(path.toString())) {
             advice = "; add a descriptor that was opened with %s to the set".formatted(writing ? "O_RDWR" : "O_RDONLY");
+        } else if (Errno.EBUSY.is(result)) {
+            advice = "; the device is mounted, or used by LVM, RAID or another program. Unmount or stop that first";
         } else if (writing && (Errno.EROFS.is(result) || Errno.EACCES.is(result))) {
             advice = "; open it read-only, or make it writable";
         }

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.file.FileDevice;
@@ -37,7 +38,7 @@ final class Restorer {
                 throw new IOException(
                         "cannot overwrite %s: it is inside the repository. Choose another target".formatted(target));
             }
-            try (FileDevice file = FileDevice.open(FileOptions.of(target))) {
+            try (FileDevice file = ExclusiveDevices.open(FileOptions.of(target))) {
                 copy(repository, disk, file, Files.isRegularFile(target), format);
             }
             return;

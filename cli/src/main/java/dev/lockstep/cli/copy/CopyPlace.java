@@ -1,5 +1,6 @@
 package dev.lockstep.cli.copy;
 
+import dev.lockstep.block.file.ExclusiveDevices;
 import static dev.lockstep.image.ImageText.isBlockDevice;
 
 import dev.lockstep.block.BlockDevice;
@@ -121,7 +122,7 @@ sealed interface CopyPlace {
                 if (!isBlockDevice(path.toString())) {
                     makeEmpty(path, length);
                 }
-                FileDevice file = FileDevice.open(FileOptions.of(path));
+                FileDevice file = ExclusiveDevices.open(FileOptions.of(path));
                 yield Opened.of(file, exactLength(path, file));
             }
             case Nowhere _ -> Opened.of(new NullDevice(length, Duration.ZERO, true), length);

@@ -1,0 +1,31 @@
+package dev.lockstep.block.file;
+
+import java.io.IOException;
+
+/// Opens block devices with `O_EXCL`, for commands that overwrite them.
+///
+/// Linux then rejects a device that is mounted, has a mounted partition, or belongs to LVM, RAID or swap. It also
+/// rejects those uses while the device is open. The flag has no effect on other files.
+///
+/// @hidden
+public final class ExclusiveDevices {
+    private static final ScopedValue<Boolean> CLAIMS_ON_OPEN = ScopedValue.newInstance();
+
+    private ExclusiveDevices() {}
+
+    /// Runs code that opens an image. Each block device that it opens for writing on this thread is opened
+    /// exclusively.
+    public static <T, X extends IOException> T claimingOnOpen(ScopedValue.CallableOp<T, X> opening) throws X {
+        return ScopedValue.where(CLAIMS_ON_OPEN, true).call(opening);
+    }
+
+    /// Opens a file or a block device as [#claimingOnOpen] does.
+    public static FileDevice open(FileOptions options) throws IOException {
+        return claimingOnOpen(() -> FileDevice.open(options));
+    }
+
+    /// Whether the caller runs within [#claimingOnOpen].
+    static boolean claimsOnOpen() {
+        return CLAIMS_ON_OPEN.isBound();
+    }
+}
