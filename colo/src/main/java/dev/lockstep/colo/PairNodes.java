@@ -1,10 +1,10 @@
 package dev.lockstep.colo;
 
-import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.concat.Concatenation;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;

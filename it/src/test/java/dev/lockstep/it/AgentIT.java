@@ -87,6 +87,25 @@ class AgentIT {
     }
 
     @Test
+    void the_uris_of_a_recovery_test_and_a_failover_work_with_tls() throws Exception {
+        Files.write(directory.resolve("a.raw"), new byte[DISK_BYTES]);
+        Files.writeString(directory.resolve("keys.psk"), "qemu:" + "5a".repeat(32) + "\n");
+        String hub = ("hub serve --dir %1$s/replicas --listen unix:%1$s/hub --export 127.0.0.1:0"
+                        + " --tls-psk %1$s/keys.psk --monitor unix:%1$s/hub.mon")
+                .formatted(directory);
+        try (Lockstep _ = Lockstep.start(hub.split(" "));
+                Lockstep _ = startAgent()) {
+            Cut _ = mark("point");
+            for (String command : List.of("test", "failover")) {
+                String output = Tool.succeed("hub", command, "vm1", "--monitor", "unix:" + directory + "/hub.mon");
+                String uri = output.lines().toList().getLast();
+                assertTrue(uri.startsWith("nbds://"), uri);
+                assertEquals(DISK_BYTES + "\n", Tool.succeed("info", "--size", uri));
+            }
+        }
+    }
+
+    @Test
     void unaligned_writes_are_replicated_with_direct_io() throws Exception {
         shell("dd if=/dev/urandom of=a.raw bs=%d count=1 iflag=fullblock oflag=direct".formatted(DISK_BYTES));
         try (Lockstep _ = startHub();

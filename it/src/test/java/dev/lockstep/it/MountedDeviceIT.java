@@ -29,7 +29,10 @@ class MountedDeviceIT {
     void createDevice() throws IOException {
         Files.createDirectory(directory.resolve("mount"));
         Peer.run(words("mkfs.ext4 -q DIR/fs 32M")).expectSuccess();
-        device = Peer.run(words("losetup --find --show DIR/fs")).expectSuccess().output().strip();
+        device = Peer.run(words("losetup --find --show DIR/fs"))
+                .expectSuccess()
+                .output()
+                .strip();
     }
 
     @AfterEach
@@ -40,7 +43,8 @@ class MountedDeviceIT {
 
     @Test
     void a_mounted_device_is_not_overwritten() throws IOException {
-        Peer.run(words("tar -xf " + Lockstep.ROOT + "/it/api/6276c36c-files.tar.gz -C DIR backup")).expectSuccess();
+        Peer.run(words("tar -xf " + Lockstep.ROOT + "/it/api/6276c36c-files.tar.gz -C DIR backup"))
+                .expectSuccess();
         Peer.run(words("mount DEVICE DIR/mount")).expectSuccess();
         for (String command : List.of(
                 "backup restore --repo DIR/backup/backups --force DEVICE",
@@ -64,6 +68,8 @@ class MountedDeviceIT {
     }
 
     private String[] words(String command) {
-        return command.replace("DEVICE", device).replace("DIR", directory.toString()).split(" ");
+        return command.replace("DEVICE", device)
+                .replace("DIR", directory.toString())
+                .split(" ");
     }
 }

@@ -38,6 +38,9 @@ public final class Protocol {
     /// The time without any message after which either end closes the connection.
     public static final Duration SILENCE_MAX = Duration.ofSeconds(30);
 
+    /// Follows the machine's name in the hub's refusal of an agent whose machine runs on the hub. Agents match it.
+    public static final String RECOVERED = " was recovered at the hub";
+
     /// The generation that an agent reports while its disks are the target of an unfinished failback.
     public static final UUID RETURNING = new UUID(0, 1);
 

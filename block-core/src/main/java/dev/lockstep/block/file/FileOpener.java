@@ -14,7 +14,9 @@ final class FileOpener {
 
     static OpenFile open(FileOptions options) throws BlockException {
         // Without O_NONBLOCK, opening a FIFO would wait for its other end.
-        int access = options.readOnly() ? Posix.O_RDONLY : Posix.O_RDWR | (ExclusiveDevices.claimsOnOpen() ? Posix.O_EXCL : 0);
+        int access = options.readOnly()
+                ? Posix.O_RDONLY
+                : Posix.O_RDWR | (ExclusiveDevices.claimsOnOpen() ? Posix.O_EXCL : 0);
         int direct = options.cache().direct() ? Posix.O_DIRECT : 0;
         int flags = access | direct | Posix.O_CLOEXEC | Posix.O_NONBLOCK;
         int fd = HeldFile.open(options.path().toString(), flags);

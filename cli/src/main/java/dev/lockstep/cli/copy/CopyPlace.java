@@ -1,10 +1,10 @@
 package dev.lockstep.cli.copy;
 
-import dev.lockstep.block.file.ExclusiveDevices;
 import static dev.lockstep.image.ImageText.isBlockDevice;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;

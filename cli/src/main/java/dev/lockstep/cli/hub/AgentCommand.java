@@ -1,7 +1,7 @@
 package dev.lockstep.cli.hub;
 
-import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.open.Inherited;
@@ -220,10 +220,11 @@ public final class AgentCommand implements Callable<Integer> {
 
     private Gate protect(Agent agent, String volume, Disk given, Closing opened) throws IOException {
         LastState last = opened.add(new LastState(Path.of(given.image())));
-        OpenImage image = opened.add(PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() -> OpenImage.open(
-                new ImageSpec(given.image(), given.format(), false),
-                Inherited.NOTHING.withUnmap(true).withDirect(noCache),
-                Drivers.all()))));
+        OpenImage image =
+                opened.add(PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() -> OpenImage.open(
+                        new ImageSpec(given.image(), given.format(), false),
+                        Inherited.NOTHING.withUnmap(true).withDirect(noCache),
+                        Drivers.all()))));
         image.warnOfGuesses();
         Path log = log(volume, image.image().filename());
         BlockDevice disk = opened.add(agent.protect(volume, image.connect(false), log, last.isOutdated(log)));

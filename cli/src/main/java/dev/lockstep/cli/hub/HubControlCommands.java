@@ -148,7 +148,7 @@ final class HubControlCommands {
             description = {
                 "Test a recovery: serve writable disks based on a recovery point.",
                 "",
-                "The command prints an NBD URI for each disk. With TLS, add your credentials to it. Replication "
+                "The command prints an NBD URI for each disk. With TLS, it names the hub's key file or certificates. Replication "
                         + "continues during the test. --end discards everything written to the test disks."
             })
     static final class Test extends PointCommand {
@@ -167,6 +167,7 @@ final class HubControlCommands {
 
     @Command(
             name = "return",
+            aliases = "failback",
             footer = {"", "Example:", "  lockstep hub return vm1"},
             description = {
                 "Fail back: copy the disks of a recovered machine to its source host while the guest keeps running.",
@@ -185,14 +186,15 @@ final class HubControlCommands {
 
     @Command(
             name = "recover",
+            aliases = "failover",
             footer = {"", "Example:", "  lockstep hub recover vm1 --at before-upgrade"},
             description = {
                 "Fail over to the hub: serve writable disks based on a recovery point.",
                 "",
-                "The command prints an NBD URI for each disk. With TLS, add your credentials to it.",
+                "The command prints an NBD URI for each disk. With TLS, it names the hub's key file or certificates.",
                 "",
                 "First make sure that the guest on the source host is stopped or isolated. The hub rejects that"
-                        + " host's agent from now on, but the agent continues to serve its local disks."
+                        + " host's agent from now on, and an agent that reaches the hub then rejects writes."
             })
     static final class Recover extends PointCommand {
         @Override

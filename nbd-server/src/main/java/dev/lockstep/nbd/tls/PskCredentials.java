@@ -2,6 +2,7 @@ package dev.lockstep.nbd.tls;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.block.text.TextFile.Line;
+import dev.lockstep.nbd.UriTls;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Arrays;
@@ -18,12 +19,14 @@ import org.slf4j.LoggerFactory;
 final class PskCredentials implements TlsCredentials {
     private static final Logger LOG = LoggerFactory.getLogger(PskCredentials.class);
 
+    private final @Nullable Path file;
     private final String origin;
     private final Endpoint endpoint;
     private final String username;
     private final ReloadedFiles<Map<String, byte[]>> keys;
 
     PskCredentials(Path file, Endpoint endpoint, String username) {
+        this.file = file;
         this.origin = file.toString();
         this.endpoint = endpoint;
         this.username = username;
@@ -31,11 +34,17 @@ final class PskCredentials implements TlsCredentials {
     }
 
     PskCredentials(byte[] key, Endpoint endpoint) {
+        this.file = null;
         this.origin = "memory";
         this.endpoint = endpoint;
         this.username = PSK_USERNAME_DEFAULT;
         Map<String, byte[]> only = Map.of(username, key.clone());
         this.keys = new ReloadedFiles<>(List.of(), () -> only);
+    }
+
+    @Override
+    public UriTls toUri(@Nullable String hostname) {
+        return new UriTls(null, file == null ? null : file.toAbsolutePath(), username, null, true);
     }
 
     @Override

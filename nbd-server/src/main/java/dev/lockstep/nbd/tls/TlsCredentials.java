@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.tls;
 
+import dev.lockstep.nbd.UriTls;
 import java.io.IOException;
 import java.nio.file.Path;
 import javax.net.ssl.SSLContext;
@@ -88,4 +89,9 @@ public sealed interface TlsCredentials permits X509Credentials, PskCredentials {
     ///     X.509 client that verifies its peer
     /// @throws IOException if the files have never been read successfully
     SSLEngine newEngine(@Nullable String host) throws IOException;
+
+    /// Returns the URI parameters with which a client on this host uses the same files.
+    ///
+    /// @param hostname the name expected in the server's certificate; null for the URI's host
+    UriTls toUri(@Nullable String hostname);
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.nbd.tls;
 
+import dev.lockstep.nbd.UriTls;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -66,6 +67,11 @@ final class X509Credentials implements TlsCredentials {
                                 own(dir, "cert"),
                                 own(dir, "key")),
                         () -> load(dir));
+    }
+
+    @Override
+    public UriTls toUri(@Nullable String hostname) {
+        return new UriTls(dir == null ? null : dir.toAbsolutePath(), null, null, hostname, verifyPeer);
     }
 
     @Override

@@ -72,6 +72,7 @@ public final class Agent implements DiskAgent {
 
     /// Why there is no connection; empty while connected.
     private volatile String problem = "not connected yet";
+    private volatile boolean isRecovered;
 
     private final long pauseMillisMin;
 
@@ -307,12 +308,17 @@ public final class Agent implements DiskAgent {
                 return false;
             }
             now.handshake(options.machine());
+            isRecovered = false;
             accepted = true;
             problem = "";
             reporter.update(false);
             now.run();
             disconnected("the failback has completed; reconnecting", true);
         } catch (IOException | RuntimeException | OutOfMemoryError e) {
+            if (e instanceof HubSession.RefusedException
+                    && String.valueOf(e.getMessage()).contains(options.machine() + Protocol.RECOVERED)) {
+                isRecovered = true;
+            }
             String planned = plannedDisconnect;
             disconnected(
                     planned != null ? planned : Objects.requireNonNullElse(e.getMessage(), "the connection was closed"),
@@ -323,6 +329,11 @@ public final class Agent implements DiskAgent {
             plannedDisconnect = null;
         }
         return accepted;
+    }
+
+    /// Whether the machine runs on the hub, so that a failback would overwrite the guest's writes.
+    boolean isRecovered() {
+        return isRecovered;
     }
 
     private void disconnected(String reason, boolean isPlanned) {

@@ -114,6 +114,13 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
     private void change(long offset, long length, BlockingChange blocking, ByteBuffer data) throws BlockException {
         try (Hold _ = volume.ranges.exclusive(offset, length)) {
             checkUsable();
+            if (agent.isRecovered()) {
+                throw new BlockException(
+                        Kind.DENIED,
+                        ("%s: the write was rejected because the machine was recovered at the hub, and a failback would"
+                                        + " overwrite it. Stop this guest, and run `lockstep hub failback` on the hub")
+                                .formatted(description()));
+            }
             if (offset + length > volume.size) {
                 changeNewPart(offset, blocking);
                 return;
@@ -153,6 +160,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
                     && ((offset | length) & SECTOR_MASK) == 0
                     && offset + length <= volume.size
                     && !volume.returning
+                    && !agent.isRecovered()
                     && volume.log.markNow(offset, length)
                     && (snapshot == null || snapshot.isPreserved(offset, length))
                     && report(offset, length, () -> super.writeNow(offset, source), source.duplicate());

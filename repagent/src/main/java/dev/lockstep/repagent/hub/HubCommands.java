@@ -6,6 +6,8 @@ import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.UriTls;
+import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -176,12 +178,10 @@ final class HubCommands {
             answer.set("point", point(point));
         }
         ArrayNode uris = answer.putArray("disks");
+        ClientTls tls = hub.options().tls().client(hub.exportAddress());
+        UriTls credentials = tls == null ? null : tls.credentials().toUri(tls.hostname());
         for (Export export : clone.exports()) {
-            uris.add(new NbdUri(
-                            hub.exportAddress(),
-                            export.name(),
-                            hub.options().tls().uri(hub.exportAddress()))
-                    .format());
+            uris.add(new NbdUri(hub.exportAddress(), export.name(), credentials).format());
         }
         return answer;
     }

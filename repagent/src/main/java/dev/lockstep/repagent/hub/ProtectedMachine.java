@@ -236,10 +236,9 @@ final class ProtectedMachine implements Closeable {
 
     private void checkNotRecovered() throws IOException {
         if (disks.record().recovered() != null) {
-            throw new IOException(
-                    ("%s was recovered at the hub, so the source host's writes are not replicated. To fail back, run "
-                                    + "on the hub: lockstep hub return %s")
-                            .formatted(name, name));
+            throw new IOException(("%s%s, so the source host's writes are not replicated. To fail back, run "
+                            + "on the hub: lockstep hub return %s")
+                    .formatted(name, Protocol.RECOVERED, name));
         }
     }
 

@@ -238,7 +238,10 @@ class AgentAndHubTest {
         }
         // The source disk has grown meanwhile, and has data that the hub has never seen.
         guest.resize(TIB + MIB);
-        fill(guest, TIB, 4096, 4);
+        fill(file, TIB, 4096, 4);
+        // The rejected agent accepts no write that the failback would overwrite.
+        eventually().untilAsserted(() -> assertThrows(BlockException.class, () -> fill(guest, TIB / 4, 4096, 2)));
+        assertEquals(1, read(guest, 0).get());
         JsonNode _ = ask("hub-return", "{'machine': 'vm1'}");
         assertReplicated(markWhenInSync(), 0, TIB / 4, TIB / 2, TIB);
         assertEquals(
