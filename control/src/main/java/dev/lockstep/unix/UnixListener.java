@@ -28,7 +28,10 @@ public final class UnixListener implements Channel {
         this.inherited = inherited;
         long result = Syscall.ofInt("listen").call(socket.number(), BACKLOG, 0);
         if (result < 0) {
-            socket.close();
+            // A wrong number may name a socket that this process uses.
+            if (!inherited) {
+                socket.close();
+            }
             throw new IOException(Syscall.errorText(result));
         }
     }

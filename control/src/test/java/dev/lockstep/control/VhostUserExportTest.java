@@ -7,7 +7,10 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.posix.Libc;
 import dev.lockstep.export.vhost.TestFrontEnd;
+import dev.lockstep.unix.Descriptor;
+import java.lang.foreign.Arena;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -51,6 +54,30 @@ final class VhostUserExportTest extends DaemonFixture {
         }
         assertFalse(Files.exists(socket));
         run("blockdev-del", "{'node-name': 'disk'}");
+    }
+
+    @Test
+    void an_inherited_socket_is_served_and_keeps_listening_afterwards() throws Exception {
+        addFile("disk", SIZE);
+        Path path = directory.resolve("v.sock");
+        int socket = Libc.call("socket", 1, 1 | Descriptor.O_CLOEXEC, 0);
+        try (Descriptor _ = new Descriptor(socket);
+                Arena arena = Arena.ofConfined()) {
+            // A `struct sockaddr_un` begins with AF_UNIX in two bytes.
+            String address = "\1\0" + path;
+            assertEquals(0, Libc.call("bind", socket, Libc.text(arena, address), address.length()));
+            for (int start = 0; start < 2; start++) {
+                String inherited = "'addr': {'type': 'fd', 'str': '%d'}".formatted(Libc.call("dup", socket));
+                run("block-export-add", arguments("vhost-user-blk", inherited));
+                try (TestFrontEnd guest = new TestFrontEnd()) {
+                    guest.connect(path);
+                    assertEquals(0, guest.read(0));
+                }
+                run("block-export-del", "{'id': 'e', 'mode': 'hard'}");
+                await().atMost(Duration.ofMinutes(1))
+                        .until(() -> run("query-block-exports", "{}").isEmpty());
+            }
+        }
     }
 
     @Test

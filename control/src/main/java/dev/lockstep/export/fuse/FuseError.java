@@ -8,6 +8,7 @@ final class FuseError extends IOException {
     private static final long serialVersionUID = 1L;
 
     static final int EPERM = 1;
+    static final int ENOENT = 2;
     static final int EIO = 5;
     static final int ENXIO = 6;
     static final int EAGAIN = 11;

@@ -56,7 +56,8 @@ public final class FuseServer implements Endpoint {
     private void run(Runnable unmounted) {
         Spinner spinner = new Spinner();
         long result = 0;
-        while (!stopping && (result >= 0 || result == -FuseError.EAGAIN)) {
+        // ENOENT means that a request was interrupted while it was being read.
+        while (!stopping && (result >= 0 || result == -FuseError.EAGAIN || result == -FuseError.ENOENT)) {
             result = requests.serveNext();
             if (result > 0) {
                 spinner.foundWork();
