@@ -25,7 +25,7 @@ final class Flash {
     /// @param address where its content is in QEMU's address space
     record Chip(String name, long address, int bytes) {}
 
-    private final long pid;
+    private final Qemu qemu;
     private final List<Chip> chips;
 
     /// The content of all chips at the last checkpoint.
@@ -34,8 +34,8 @@ final class Flash {
     private byte[] scratch;
 
     /// The pages are compared with zeros for the first checkpoint, on both hosts.
-    Flash(long pid, List<Chip> chips) {
-        this.pid = pid;
+    Flash(Qemu qemu, List<Chip> chips) {
+        this.qemu = qemu;
         this.chips = chips;
         content = new byte[chips.stream().mapToInt(Chip::bytes).sum()];
         scratch = new byte[content.length];
@@ -122,7 +122,7 @@ final class Flash {
     private void transfer(byte[] data, boolean write) throws Unsupported {
         int offset = 0;
         for (Chip chip : chips) {
-            try (RandomAccessFile memory = new RandomAccessFile("/proc/%d/mem".formatted(pid), write ? "rw" : "r")) {
+            try (RandomAccessFile memory = qemu.openMemory()) {
                 memory.seek(chip.address());
                 if (write) {
                     memory.write(data, offset, chip.bytes());

@@ -190,7 +190,7 @@ final class Guest implements AutoCloseable {
 
     /// Returns the flash for a new migration stream.
     Flash newFlash() throws IOException, InterruptedException {
-        Flash flash = new Flash(qemu.pid(), Flash.findChips(qemu));
+        Flash flash = new Flash(qemu, Flash.findChips(qemu));
         flash.requireAccess();
         return flash;
     }

@@ -10,6 +10,7 @@ import dev.lockstep.qmp.QmpClient;
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.IOException;
+import java.io.RandomAccessFile;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -168,6 +169,16 @@ final class Qemu implements Queries, AutoCloseable {
 
     long pid() {
         return process.pid();
+    }
+
+    /// Opens the process's address space. The file stays bound to this process even if its id is reused.
+    RandomAccessFile openMemory() throws IOException {
+        RandomAccessFile memory = new RandomAccessFile("/proc/%d/mem".formatted(pid()), "rw");
+        if (!process.isAlive()) {
+            memory.close();
+            throw new IOException("QEMU has ended");
+        }
+        return memory;
     }
 
     /// Returns the size of the process's resident memory.
