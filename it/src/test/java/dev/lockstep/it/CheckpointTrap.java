@@ -49,12 +49,18 @@ final class CheckpointTrap implements Supplier<Link.Tap> {
 
     /// Waits for the point, and then runs the action on this thread. Traffic flows again when it has returned.
     void spring(Point point, Runnable atThePoint) {
+        spring(point, () -> {}, atThePoint);
+    }
+
+    /// Runs a trigger that causes a checkpoint, waits for the point, and then runs the action on this thread.
+    void spring(Point point, Runnable trigger, Runnable atThePoint) {
         synchronized (this) {
             armed = point;
             memory = null;
             memoryReached = false;
             requestSeen = false;
         }
+        trigger.run();
         await().atMost(VmHost.TIMEOUT).pollInterval(Duration.ofMillis(10)).until(this::isSprung);
         atThePoint.run();
         synchronized (this) {

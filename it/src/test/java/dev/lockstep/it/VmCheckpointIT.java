@@ -76,15 +76,22 @@ class VmCheckpointIT {
             AtomicReference<Supervisor> secondary = new AtomicReference<>();
             boot(a, b, () -> secondary.set(b.embed(a, VmRig.linuxGuest())));
             a.awaitProtectedBy(b);
-            try (LinuxGuestConsole console = new LinuxGuestConsole(a.console())) {
-                console.verify();
-            }
             SupervisedNode node = Objects.requireNonNull(secondary.get()).node().supervised();
 
-            trap.spring(Point.DURING_RAM, () -> {
-                assertDoesNotThrow(() -> node.order(Supervise.COMMIT_MEMORY));
-                a.kill();
-            });
+            try (Monitor qemu = new Monitor("unix:" + a.qemuMonitor());
+                    LinuxGuestConsole console = new LinuxGuestConsole(a.console())) {
+                // This takes one checkpoint at once. However slow the guest is, it overwrites files before the next.
+                Runnable checkpoint = () -> qemu.execute("migrate-set-parameters", "{\"x-checkpoint-delay\": 600000}");
+                long before = a.status().at("/checkpoints/completed").asLong();
+                checkpoint.run();
+                a.awaitStatus(status -> status.at("/checkpoints/completed").asLong() > before);
+                console.verify();
+                console.verify();
+                trap.spring(Point.DURING_RAM, checkpoint, () -> {
+                    assertDoesNotThrow(() -> node.order(Supervise.COMMIT_MEMORY));
+                    a.kill();
+                });
+            }
             AssertionError detected = assertThrows(AssertionError.class, () -> failOverAndVerify(b));
             assertTrue(String.valueOf(detected.getMessage()).contains("wrong files"), detected::toString);
         }
