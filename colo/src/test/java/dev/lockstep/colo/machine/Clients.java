@@ -17,6 +17,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// `VolumeFaultsTest` runs the real volume, whose threads and sockets cannot be simulated, through fewer histories.
 final class Clients {
+    static final String LOSS_IS_MARKED = "a primary that lacks an acknowledged write serves in a marked generation";
+
     private static final int HOSTS = 3;
 
     /// A read or a write, from its invocation to its response. Times count moves.
@@ -45,6 +47,9 @@ final class Clients {
             Host node,
             @Nullable Channel channel) {}
 
+    /// A write, and the history in which it was acknowledged.
+    private record AcknowledgedWrite(int stamp, Identity identity) {}
+
     private static final class Client {
         Nonce group = new Nonce(0, 0);
         long term;
@@ -71,6 +76,9 @@ final class Clients {
     private final List<Runnable> grants = new ArrayList<>();
     /// The disks hold a stamp that increases with each execution of a write, which the other rules rely on.
     private final Map<Integer, Integer> valueOfStamp = new HashMap<>();
+
+    /// The last acknowledged write of each block, also in histories whose guest does not use these clients.
+    private final Map<Integer, AcknowledgedWrite> lastWrites = new HashMap<>();
 
     private long time;
 
@@ -191,7 +199,12 @@ final class Clients {
     }
 
     /// A primary has acknowledged a write.
-    void acknowledged(Host.Write write) {
+    void acknowledged(Host primary, Host.Write write) {
+        if (primary.up().forwardsClients() && primary.up().isLossRecorded()) {
+            Identity identity = primary.up().durableIdentity().orElseThrow();
+            requireLossMarked(primary, identity);
+            lastWrites.put(write.block, new AcknowledgedWrite(write.value, identity));
+        }
         Packet packet = executing.remove(write);
         if (packet == null
                 || world.chance(10)
@@ -206,6 +219,13 @@ final class Clients {
             ownerSince = time;
         }
         respond(packet);
+    }
+
+    /// Checks that a host which acknowledged a write can tell from a primary's history that the write may be lost.
+    private void requireLossMarked(Host primary, Identity identity) {
+        lastWrites.forEach((block, last) -> Invariants.require(
+                primary.view(block) >= last.stamp() || identity.lossSince(last.identity()) != WriteLoss.NONE,
+                LOSS_IS_MARKED));
     }
 
     private void respond(Packet packet) {

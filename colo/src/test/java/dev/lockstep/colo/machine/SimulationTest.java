@@ -13,6 +13,7 @@ import java.util.ArrayList;
 import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
@@ -105,13 +106,41 @@ class SimulationTest {
                         : event;
             }
         };
-        for (Mutation mutant : List.of(readsWithoutLease, admitsOldChannels, ignoresTerm)) {
+        Mutation storesNoOwner = new Mutation() {
+            @Override
+            public Step after(ReplicaState before, Step step) {
+                List<Action> actions = new ArrayList<>(step.actions());
+                actions.replaceAll(action -> action instanceof Action.Store it
+                        ? new Action.Store(it.ticket(), it.record(), it.lastSynced(), it.disk(), Optional.empty())
+                        : action);
+                return new Step(step.node(), actions);
+            }
+        };
+        for (Mutation mutant : List.of(readsWithoutLease, admitsOldChannels, ignoresTerm, storesNoOwner)) {
             assertThrows(Violation.class, () -> {
                 for (int history = 0; history < MUTANT_HISTORIES; history++) {
                     new World(SEED + history, mutant, new EnumMap<>(Probe.class), null).serveClients(CLIENT_MOVES);
                 }
             });
         }
+    }
+
+    @Test
+    void a_node_that_does_not_mark_the_loss_of_unflushed_writes_is_caught() {
+        Mutation forgetsLoss = new Mutation() {
+            @Override
+            public Step after(ReplicaState before, Step step) {
+                ReplicaState node = step.node().copy();
+                node.unmarkedLoss = WriteLoss.NONE;
+                return new Step(node, step.actions());
+            }
+        };
+        Violation caught = assertThrows(Violation.class, () -> {
+            for (int history = 0; history < MUTANT_HISTORIES; history++) {
+                new World(SEED + history, forgetsLoss, new EnumMap<>(Probe.class), null).runUnattended(3 * MOVES);
+            }
+        });
+        assertEquals(Clients.LOSS_IS_MARKED, caught.getMessage());
     }
 
     @Test

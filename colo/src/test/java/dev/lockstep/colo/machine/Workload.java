@@ -63,7 +63,7 @@ record Workload(World world, SimulatedRuntime runtime) {
             world.trace(() -> host.name + " acknowledges " + write.value);
             host.writes.remove(write);
             world.invariants.acknowledged(host, write);
-            world.clients.acknowledged(write);
+            world.clients.acknowledged(host, write);
             world.supervisor(host).acknowledged(write);
         } else if (rule == Acknowledgement.HOLD) {
             boolean storing = host.up().operation instanceof Operation.Degrading;
