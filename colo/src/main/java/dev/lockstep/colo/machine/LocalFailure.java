@@ -46,7 +46,7 @@ final class LocalFailure {
         t.node.diskFailure = Optional.of(new ReplicaState.DiskFailure(first, PeerState.Attempt.waiting(t.nanos)));
         String reason = "the local disk has failed: " + failed.reason();
         if (failed.flush()) {
-            t.node.unmarkedLoss = t.node.unmarkedLoss.max(WriteLoss.UNFLUSHED);
+            LossMarking.writeBackFailed(t.node);
         }
         if (t.node.role == Role.SECONDARY) {
             t.node.lostUnflushedWrites |= failed.flush();

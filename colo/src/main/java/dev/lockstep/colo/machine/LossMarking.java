@@ -17,6 +17,13 @@ final class LossMarking {
                 .orElse(WriteLoss.NONE);
     }
 
+    /// Notes a failed write-back. After a clean end of the session there were no unflushed writes to lose.
+    static void writeBackFailed(ReplicaState node) {
+        if (node.record.filter(DurableRecord::open).isPresent()) {
+            node.unmarkedLoss = node.unmarkedLoss.max(WriteLoss.UNFLUSHED);
+        }
+    }
+
     /// Stores the record of a primary that resumes alone. It is open, so that the next start recognises a crash.
     static void resumeAlone(Transition t) {
         if (t.node.unmarkedLoss == WriteLoss.NONE) {
