@@ -33,16 +33,20 @@ final class LossMarking {
         }
     }
 
-    /// Begins a marked generation when the disk of a primary that serves alone works again.
+    /// Begins a marked generation when a primary's disk works again. A session that began while the write-back
+    /// failed has an unmarked one, so it ends.
     static void afterClock(Transition t) {
-        if (t.node.unmarkedLoss != WriteLoss.NONE
-                && t.node.forwardsClients()
-                && t.node.role == Role.PRIMARY
-                && t.node.state == State.DEGRADED
-                && t.node.isIdle()
-                && t.node.diskFailure.isEmpty()
-                && !t.sharesHistory()
-                && t.hasRandom()) {
+        if (t.node.unmarkedLoss == WriteLoss.NONE
+                || !t.node.forwardsClients()
+                || t.node.role != Role.PRIMARY
+                || !t.node.isIdle()
+                || t.node.diskFailure.isPresent()
+                || !t.hasRandom()) {
+            return;
+        }
+        if (t.peer.session.isPresent()) {
+            PrimarySide.lost(t, "a write-back of the local disk failed while the session began");
+        } else if (t.node.state == State.DEGRADED && !t.sharesHistory()) {
             branch(t);
         }
     }
