@@ -95,6 +95,7 @@ class Monitor:
         self.socket.connect(("127.0.0.1", address) if is_port else address)
         self.stream = self.socket.makefile("rw")
         self.stream.readline()
+        self.events = []  # received, and not yet awaited
         self.execute("qmp_capabilities")
 
     def execute(self, command, **arguments):
@@ -107,7 +108,15 @@ class Monitor:
                 return reply["return"]
             if "error" in reply:
                 sys.exit(f"{command}: {reply['error']['desc']}")
+            self.events.append(reply)
         raise ConnectionError("the monitor closed the connection")
+
+    def wait(self, name):
+        """Returns the data of the next event with this name, and drops the events before it."""
+        while True:
+            event = self.events.pop(0) if self.events else json.loads(self.stream.readline())
+            if event["event"] == name:
+                return event["data"]
 
 
 class Relay:
