@@ -287,10 +287,10 @@ final class Promotion {
             return;
         }
         t.abort(failed.reason() + (operation.plan().trigger() == Trigger.OPERATOR ? FORCE_HELPS : ""));
-        boolean unasked = operation.plan().trigger() == Trigger.SILENCE
+        boolean automatic = operation.plan().trigger() == Trigger.SILENCE
                 || (operation.plan().trigger() == Trigger.STOP
                         && operation.requester().equals(Requester.SELF));
-        if (failed.source() == Event.FailureSource.PEER_PROMOTED && unasked) {
+        if (failed.source() == Event.FailureSource.PEER_PROMOTED && automatic) {
             SecondarySide.outdate(t, Requester.SELF);
         }
     }
