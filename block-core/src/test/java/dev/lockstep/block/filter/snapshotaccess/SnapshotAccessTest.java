@@ -107,7 +107,7 @@ class SnapshotAccessTest {
             Gate guest = tree.connect("guest");
             BlockException late = assertThrows(BlockException.class, () -> write(guest));
             assertEquals(Kind.TIMEOUT, late.kind());
-            assertTrue(late.getMessage().endsWith("longer than 1 s"), late.getMessage());
+            assertTrue(late.getMessage().endsWith("no response within 1 s"), late.getMessage());
             assertArrayEquals(before, DiskModel.read(tree.gate(), 0, DISK_BYTES));
             tree.disconnect(guest);
         }
