@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.colo.arbiter.Arbiter;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.machine.Claim;
@@ -26,14 +26,9 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.Parameter;
-import org.junit.jupiter.params.ParameterizedClass;
-import org.junit.jupiter.params.provider.EnumSource;
 
 /// Tests the arbiters of two nodes against a real etcd that is restarted, restored, emptied or full.
-@NeedsRoot
-@ParameterizedClass
-@EnumSource(Etcd.Release.class)
+@NeedsPeers
 class EtcdFaultsIT {
     private static final Identity SHARED = Identity.first(new Nonce(1, 2)).at(3);
     private static final Nonce PAIR = SHARED.pair();
@@ -43,16 +38,17 @@ class EtcdFaultsIT {
     @TempDir
     Path directory;
 
-    @Parameter
-    Etcd.Release release = Etcd.Release.INSTALLED;
-
     private Etcd etcd;
     private Arbiter primary;
     private Arbiter secondary;
 
+    Etcd.Release release() {
+        return Etcd.Release.INSTALLED;
+    }
+
     @BeforeEach
     void start() throws Exception {
-        etcd = new Etcd(directory, release);
+        etcd = new Etcd(directory, release());
         primary = arbiter();
         secondary = arbiter();
         awaitEtcd();

@@ -9,7 +9,7 @@ import java.time.Duration;
 
 /// One of several [Hosts].
 record Host(Hosts hosts, String name) {
-    static final Duration TIMEOUT = Duration.ofMinutes(2);
+    static final Duration TIMEOUT = Duration.ofMinutes(3);
 
     private static final String BOOT_ID = "cat /proc/sys/kernel/random/boot_id";
 

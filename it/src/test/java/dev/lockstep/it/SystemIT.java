@@ -51,14 +51,15 @@ class SystemIT {
     private static final Guide INSTALL = Guide.read("install");
     private static final Guide HA_VM = Guide.read("ha-vm");
     private static final String PAIR_FILE = "/etc/lockstep/vm1.pair";
+    private static final String FENCE_LOG = "/var/lib/lockstep/fenced";
     private static final String MAIN_PID = "systemctl show -P MainPID lockstep@vm1";
 
-    /// Stands in for the power controllers. It logs each request to power a host off, and cuts no power.
+    /// Stands in for the power controllers. It logs each request to power a host off in [#FENCE_LOG], and cuts no power.
     private static final String IPMITOOL = """
         #!/bin/sh
         host=${4%-bmc}
         case $* in
-          *'power off') echo "$host" >>/share/fenced ;;
+          *'power off') echo "$host" >>/var/lib/lockstep/fenced ;;
           *) [ -e "/share/$host.on" ] && echo 'Chassis Power is on' || echo 'Chassis Power is off' ;;
         esac""";
 
@@ -113,7 +114,7 @@ class SystemIT {
             objcopy -O binary -j .text "$share/guest.o" "$share/guest.raw"
             truncate -s 1M "$share/guest.raw"
             qemu-img convert -f raw -O qcow2 "$share/guest.raw" "$share/guest.qcow2"
-            : >"$share/fenced"; chmod 666 "$share/fenced"; chmod 755 "$share\"""");
+            chmod 755 "$share\"""");
         all().forEach(host -> host.run("ln -sf /share/dist /share/guest.qcow2 ."));
         onBoth(host -> host.run("test -e .ssh/id_ed25519 || " + HA_VM.get("ssh-keygen")));
         onBoth(host -> peerOf(host)
@@ -354,15 +355,14 @@ class SystemIT {
 
     @Test
     @Order(12)
-    void the_survivor_fences_a_host_that_lost_power_and_starts_the_guest() throws IOException {
+    void the_survivor_fences_a_host_that_lost_power_and_starts_the_guest() {
         int boots = counters(alpha).boots();
         awaitStatus(bravo, "secondary running available");
         alpha.cutPower();
         awaitStatus(bravo, "primary degraded available on-promote succeeded");
         assertEquals("running", bravo.run(HA_VM.get("virsh domstate")));
         assertGuestRuns(bravo, boots + 1);
-        assertEquals(List.of("alpha"), fenced().stream().distinct().toList());
-        Files.writeString(hosts.share().resolve("fenced"), "");
+        assertEquals("alpha", bravo.run("sort -u %1$s; rm %1$s".formatted(FENCE_LOG)));
         alpha.powerOn();
         assertProtected(bravo, boots + 1);
         bravo.run(forHost(bravo, HA_VM.get("virsh migrate")));
@@ -426,7 +426,7 @@ class SystemIT {
         assertGuestRuns(peerOf(host), boots);
         assertEquals("running", host.run("virsh domstate vm1"));
         assertEquals("shut off", peerOf(host).run("virsh domstate vm1"));
-        assertEquals("", host.run("cat /share/fenced"));
+        onBoth(each -> each.run("test ! -e " + FENCE_LOG));
     }
 
     /// Waits until the guest's writes reach a host's disk, and checks its counters.
@@ -461,10 +461,6 @@ class SystemIT {
                             .collect(Collectors.joining(" "));
                     assertTrue(status.strip().matches(pattern), response);
                 });
-    }
-
-    private List<String> fenced() throws IOException {
-        return Files.readAllLines(hosts.share().resolve("fenced"));
     }
 
     /// Swaps the host names in a command that the guide gives for `alpha`.
