@@ -61,7 +61,7 @@ public interface MetaContext {
 
     /// Returns `x-lockstep:replication`, the ranges that the peer of a replicated disk may be missing if it is lost
     /// now: those written since both nodes flushed, or all of them until the first full sync completes.
-    static MetaContext replication(MarkedBytes lacking) {
-        return new MarkedContext(NbdProtocol.META_LOCKSTEP_REPLICATION, lacking);
+    static MetaContext replication(MarkedBytes outOfSync) {
+        return new MarkedContext(NbdProtocol.META_LOCKSTEP_REPLICATION, outOfSync);
     }
 }

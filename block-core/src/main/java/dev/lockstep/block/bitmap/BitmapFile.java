@@ -3,7 +3,7 @@ package dev.lockstep.block.bitmap;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;
@@ -187,7 +187,7 @@ public final class BitmapFile implements BitmapKeeper {
             DataOutputStream out = new DataOutputStream(packed);
             out.writeLong(bitmaps.size());
             // A power failure must not bring an older modification time back.
-            FolderSync.withMetadata(image);
+            DirectorySync.withMetadata(image);
             storedNanos = imageNanos();
             out.writeLong(storedNanos);
             out.writeInt(kept.size());
@@ -199,7 +199,7 @@ public final class BitmapFile implements BitmapKeeper {
             channel.force(true);
         }
         Path _ = Files.move(fresh, file, StandardCopyOption.ATOMIC_MOVE);
-        FolderSync.around(file);
+        DirectorySync.parentOf(file);
     }
 
     private static void write(DirtyBitmap bitmap, DataOutputStream out) throws IOException {

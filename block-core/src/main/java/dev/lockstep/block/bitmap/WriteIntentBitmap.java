@@ -2,7 +2,7 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -186,7 +186,7 @@ public final class WriteIntentBitmap implements Closeable {
     private void deleteFile() throws BlockException {
         try {
             Files.deleteIfExists(file);
-            FolderSync.around(file);
+            DirectorySync.parentOf(file);
         } catch (IOException e) {
             listener.notInvalidated(new BlockException(
                     BlockException.Kind.IO, "cannot write or delete %s: %s".formatted(file, FileErrors.reason(e)), e));

@@ -1,25 +1,17 @@
 package dev.lockstep.block.file;
 
 import java.io.IOException;
-import java.nio.channels.FileChannel;
 import java.nio.file.Path;
-import java.nio.file.StandardOpenOption;
 
-/// Syncs a directory, which makes the creation, renaming or deletion of a file durable.
+/// Syncs a directory.
+///
+/// @deprecated use `FileChannel.force` on the directory
+@Deprecated
 public final class FolderSync {
     private FolderSync() {}
 
     /// Syncs the directory that contains `file`.
     public static void around(Path file) throws IOException {
-        withMetadata(file.toAbsolutePath().resolveSibling(""));
-    }
-
-    /// Syncs a file or a directory including its modification time, which a flush does not make durable.
-    ///
-    /// @hidden
-    public static void withMetadata(Path path) throws IOException {
-        try (FileChannel channel = FileChannel.open(path, StandardOpenOption.READ)) {
-            channel.force(true);
-        }
+        DirectorySync.parentOf(file);
     }
 }

@@ -3,7 +3,7 @@ package dev.lockstep.cli.backup;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.cli.common.Failure;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -59,6 +59,6 @@ class RepositoryFiles {
 
     /// Makes the entries of the directory that contains `file` durable.
     void syncDirectory(Path file) throws IOException {
-        FolderSync.around(file);
+        DirectorySync.parentOf(file);
     }
 }

@@ -5,7 +5,7 @@ import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
@@ -48,7 +48,7 @@ final class Restorer {
         try (FileDevice file = FileDevice.open(FileOptions.of(RepositoryFiles.createPrivate(partial)))) {
             copy(repository, disk, file, true, format);
             Files.move(partial, target);
-            FolderSync.around(target);
+            DirectorySync.parentOf(target);
         } finally {
             Files.deleteIfExists(partial);
         }

@@ -113,7 +113,7 @@ final class Acceptance {
         t.node.lostUnflushedWrites = false;
         t.node.unmarkedLoss = WriteLoss.NONE;
         t.node.allowOverwrite = false;
-        t.node.hadGuest = t.node.hasClients && !t.node.guestsBarred;
+        t.node.hadGuest = t.node.hasClients && !t.node.guestsBlocked;
         t.node.error = Optional.empty();
         t.peer.session = Optional.of(session);
         t.peer.splitBrain = false;

@@ -11,7 +11,7 @@ enum AutomaticRole implements RolePolicy {
 
     @Override
     public void startFormerPrimary(Transition t) {
-        t.node.guestsBarred = true;
+        t.node.guestsBlocked = true;
     }
 
     @Override

@@ -94,7 +94,7 @@ final class Demotion {
         }
         t.changeRole(Role.SECONDARY, cause, reason);
         t.node.restarted = t.record().open();
-        t.node.guestsBarred = true;
+        t.node.guestsBlocked = true;
         t.peer.heardNanos = t.nanos;
         if (cause == RoleChange.SWITCHOVER) {
             t.become(State.WAITING, reason);

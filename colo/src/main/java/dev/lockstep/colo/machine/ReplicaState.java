@@ -57,7 +57,7 @@ public final class ReplicaState implements Cloneable {
 
     /// Secondary: whether guests are refused until a manager takes a checkpoint, because the ones that
     /// would reconnect remember another disk.
-    boolean guestsBarred;
+    boolean guestsBlocked;
 
     Standby standby = Standby.NONE;
 
@@ -345,7 +345,7 @@ public final class ReplicaState implements Cloneable {
                     ? Optional.empty()
                     : Optional.of("this node is the secondary, and has no standby guest");
         }
-        if (guestsBarred && runsGuestsAhead()) {
+        if (guestsBlocked && runsGuestsAhead()) {
             return Optional.of(
                     "this node is the secondary, and its disk has changed since its last clients were disconnected;"
                             + " connect to the primary, or take a checkpoint to admit a secondary guest");

@@ -138,7 +138,7 @@ final class RoleNegotiation {
     }
 
     /// Whether the node has asked its peer for consent to the pair's first promotion.
-    static boolean isFounding(ReplicaState node) {
+    static boolean isNewPair(ReplicaState node) {
         return node.operation instanceof Operation.Negotiating operation
                 && operation.stage() == Operation.Negotiating.Stage.FOUNDING;
     }

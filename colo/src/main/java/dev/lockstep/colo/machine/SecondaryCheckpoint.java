@@ -100,7 +100,7 @@ final class SecondaryCheckpoint {
         switch (operation.kind()) {
             case WITH_MEMORY -> {}
             case ORDERED, LOCAL -> {
-                t.node.guestsBarred = false;
+                t.node.guestsBlocked = false;
                 if (t.node.standby == Standby.READY) {
                     StandbyGuest.discard(t, "a checkpoint without memory has changed the disk");
                 }

@@ -80,7 +80,7 @@ final class SecondarySide {
         if (t.settings.supervised()) {
             StandbyGuest.discard(t, cause + " changes the disk under the standby guest");
         } else if (t.node.mode == Mode.COLO && t.node.hasClients && t.node.hasCheckpoint()) {
-            t.node.guestsBarred = true;
+            t.node.guestsBlocked = true;
             t.node.hadGuest = false;
             t.act(new Action.DisconnectClients(cause + " changes the disk under the secondary guest"));
         }
@@ -123,7 +123,7 @@ final class SecondarySide {
         }
         switch (event.request()) {
             case Message.Query _ -> {
-                if (RoleNegotiation.isFounding(t.node)) {
+                if (RoleNegotiation.isNewPair(t.node)) {
                     t.reject(requester, "the peer is being promoted at the same time");
                 } else {
                     t.accept(requester, known(t));

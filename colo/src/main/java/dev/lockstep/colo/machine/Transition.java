@@ -139,7 +139,7 @@ final class Transition {
     void changeRole(Role role, RoleChange cause, String reason) {
         node.role = role;
         node.allowOverwrite = false;
-        node.guestsBarred = false;
+        node.guestsBlocked = false;
         // The guest of a former primary may still be running.
         node.standby = role == Role.SECONDARY && settings.supervised() ? Standby.DISCARDED : Standby.NONE;
         node.hadGuest = false;

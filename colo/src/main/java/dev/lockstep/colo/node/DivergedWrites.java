@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.file.DirectorySync;
 import static java.nio.file.StandardOpenOption.CREATE;
 import static java.nio.file.StandardOpenOption.SYNC;
 import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
@@ -33,15 +34,15 @@ final class DivergedWrites {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private static final int PIECE_BYTES = 64 << 10;
 
-    private final Path folder;
+    private final Path directory;
     private final PairNodes nodes;
 
     /// Rejects a request that the primary repeats after a time-out while the first is still being
     /// handled.
     private final Semaphore keeping = new Semaphore(1);
 
-    DivergedWrites(Path folder, PairNodes nodes) throws IOException {
-        this.folder = Files.createDirectories(folder);
+    DivergedWrites(Path directory, PairNodes nodes) throws IOException {
+        this.directory = Files.createDirectories(directory);
         this.nodes = nodes;
     }
 
@@ -57,7 +58,7 @@ final class DivergedWrites {
         }
         if (!keeping.tryAcquire()) {
             throw new IOException(
-                    "the secondary is still saving its diverged writes to %s; try again later".formatted(folder));
+                    "the secondary is still saving its diverged writes to %s; try again later".formatted(directory));
         }
         try {
             for (PairNodes.Part part : nodes.parts()) {
@@ -72,7 +73,7 @@ final class DivergedWrites {
         } catch (IOException e) {
             throw new IOException(
                     "the secondary cannot save its diverged writes to %s: %s; fix that, or start it without --keep-diverged"
-                            .formatted(folder, FileErrors.reason(e)),
+                            .formatted(directory, FileErrors.reason(e)),
                     e);
         } finally {
             keeping.release();
@@ -80,11 +81,11 @@ final class DivergedWrites {
     }
 
     private void keep(PairNodes.Part part, BitSet regions, String name) throws IOException {
-        Path list = folder.resolve(name + ".ranges");
+        Path list = directory.resolve(name + ".ranges");
         if (Files.exists(list)) {
             return;
         }
-        Path image = folder.resolve(name + ".raw");
+        Path image = directory.resolve(name + ".raw");
         long size = part.edge().size();
         StringBuilder ranges = new StringBuilder();
         try (FileChannel file = FileChannel.open(image, CREATE, TRUNCATE_EXISTING, WRITE)) {
@@ -99,9 +100,9 @@ final class DivergedWrites {
             }
             file.force(true);
         }
-        Path unfinished = folder.resolve(name + ".new");
+        Path unfinished = directory.resolve(name + ".new");
         Files.writeString(unfinished, ranges, CREATE, TRUNCATE_EXISTING, WRITE, SYNC);
-        StateFile.syncFolder(Files.move(unfinished, list, StandardCopyOption.ATOMIC_MOVE));
+        DirectorySync.parentOf(Files.move(unfinished, list, StandardCopyOption.ATOMIC_MOVE));
         LOG.warn("saved this node's diverged writes to {}; {} lists their ranges", image, list);
     }
 

@@ -95,7 +95,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         Optional<DurableRecord> record =
                 stateFile.record().map(it -> hasBuffers ? path.secondary().verified(it) : it);
         StoredState stored = new StoredState(
-                record, stateFile.diskIdentity(), path.outOfSync().wholeIn(), stateFile.owner());
+                record, stateFile.diskIdentity(), path.outOfSync().lastSyncedGeneration(), stateFile.owner());
         StartDecision decision = StartDecision.decide(stored, options.role, options.force);
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);
@@ -323,7 +323,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (known.record()
                 .filter(it -> it.standing() == Standing.PAIRED && !it.open())
                 .isEmpty()) {
-            path.outOfSync().heed(known);
+            path.outOfSync().addDiverged(known);
         }
     }
 

@@ -77,7 +77,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         this.differing = emptySet(diskBytes);
         this.uncopied = emptySet(diskBytes);
         aside.add(uncopied);
-        if (log != null && log.wholeIn().isPresent()) {
+        if (log != null && log.lastSyncedGeneration().isPresent()) {
             log.addTo(current);
         }
     }
@@ -97,8 +97,8 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
 
     /// Returns the generation in which the peer was last in sync, if the bitmap covers all changes
     /// since.
-    public Optional<Nonce> wholeIn() {
-        return log == null ? Optional.empty() : log.wholeIn();
+    public Optional<Nonce> lastSyncedGeneration() {
+        return log == null ? Optional.empty() : log.lastSyncedGeneration();
     }
 
     /// Makes the log refer to the generation in which the peer was last in sync, or to none. It is called
@@ -230,7 +230,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     }
 
     /// Adds the diverged regions from a former primary's reply, so that the resync overwrites them.
-    public void heed(Message.Reply reply) throws BlockException {
+    public void addDiverged(Message.Reply reply) throws BlockException {
         if (!(reply instanceof Message.Known known) || known.diverged().isEmpty()) {
             return;
         }

@@ -49,7 +49,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final Gate local;
     private final PairListener listener;
     private final RangeLock ranges;
-    private final OutOfSyncTracker lacking;
+    private final OutOfSyncTracker outOfSync;
     private final InlineWaits waits = new InlineWaits();
     private final AckPolicy ackPolicy = new AckPolicy();
 
@@ -63,11 +63,11 @@ public final class PairDevice implements BlockDevice, Abortable {
     volatile boolean diskFailed;
 
     /// Creates a pair without a peer, which acknowledges requests from the local disk alone.
-    public PairDevice(Gate local, OutOfSyncTracker lacking, PairListener listener) {
+    public PairDevice(Gate local, OutOfSyncTracker outOfSync, PairListener listener) {
         this.local = local;
         this.listener = listener;
-        this.lacking = lacking;
-        this.ranges = lacking.ranges;
+        this.outOfSync = outOfSync;
+        this.ranges = outOfSync.ranges;
     }
 
     @Override
@@ -124,7 +124,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         int length = source.remaining();
         waits.begins();
         try (var _ = ranges.exclusive(offset, length)) {
-            lacking.begin(offset, length);
+            outOfSync.begin(offset, length);
             ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica())
                     .runTogether(
                             peer -> peer.startWrite(offset, source.duplicate(), flags),
@@ -162,11 +162,11 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
         try (range) {
             if (!ackPolicy.policy().equals(now)
-                    || !lacking.beginNow(offset, length)
+                    || !outOfSync.beginNow(offset, length)
                     || !local.writeNow(offset, source)) {
                 return false;
             }
-            lacking.add(offset, length);
+            outOfSync.add(offset, length);
             return true;
         }
     }
@@ -185,7 +185,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (range == null) {
             return false;
         }
-        if (!lacking.beginNow(offset, length)) {
+        if (!outOfSync.beginNow(offset, length)) {
             range.close();
             return false;
         }
@@ -197,7 +197,7 @@ public final class PairDevice implements BlockDevice, Abortable {
                 () -> local.writeNow(offset, source.duplicate())
                         ? Pending.DONE
                         : local.startWrite(offset, copy.duplicate(), WriteFlag.NONE))) {
-            lacking.add(offset, length);
+            outOfSync.add(offset, length);
             range.close();
             waits.inTime();
             return true;
@@ -223,7 +223,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
         ackPolicy.awaitNoHold();
         try (var _ = ranges.exclusive(offset, length)) {
-            lacking.begin(offset, length);
+            outOfSync.begin(offset, length);
             ReplicatedRequest.BeginOnPeer onPeer =
                     peer -> peer.startZero(offset, length, WriteFlag.without(flags, WriteFlag.FAST));
             ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
@@ -276,12 +276,12 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Clears the marks of the write-intent bitmap in the regions that have not been written since the previous call.
     /// Flushes both disks first if the guest has not.
     void clearIdleMarks() throws BlockException {
-        BitSet idle = lacking.idleRegions();
+        BitSet idle = outOfSync.idleRegions();
         AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica != null && replica.inSync && lacking.hasUnflushed(idle)) {
+        if (replica != null && replica.inSync && outOfSync.hasUnflushed(idle)) {
             flushWith(replica);
         }
-        lacking.clearMarks(idle);
+        outOfSync.clearMarks(idle);
     }
 
     /// The result of a flush: for each disk, its failure or null.
@@ -312,7 +312,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     void peerInSync() {
         AttachedPeer replica = ackPolicy.policy().replica();
         if (replica != null && !replica.inSync) {
-            lacking.peerInSync();
+            outOfSync.peerInSync();
             replica.hasRecentWrites = true;
             replica.inSync = true;
         }
@@ -348,8 +348,8 @@ public final class PairDevice implements BlockDevice, Abortable {
     }
 
     /// Returns the tracker of out-of-sync ranges.
-    OutOfSyncTracker lacking() {
-        return lacking;
+    OutOfSyncTracker outOfSync() {
+        return outOfSync;
     }
 
     /// Copies the ranges in which a local write failed to the peer, since the disks may differ there.
@@ -376,14 +376,14 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Returns the access to the local disk and a peer that resync and verification use.
     ResyncIo resyncIo(AttachedPeer replica) {
-        return new ResyncIo(local, lacking, replica, listener);
+        return new ResyncIo(local, outOfSync, replica, listener);
     }
 
     private ReplicatedRequest flushBoth(@Nullable AttachedPeer replica) {
         boolean coversPeer = replica != null && replica.hasRecentWrites;
-        ClusterBitmap covered = lacking.beginFlush();
+        ClusterBitmap covered = outOfSync.beginFlush();
         ReplicatedRequest attempt = new ReplicatedRequest(replica).runTogether(Gate::startFlush, local::flush);
-        lacking.endFlush(covered, coversPeer && attempt.onBoth());
+        outOfSync.endFlush(covered, coversPeer && attempt.onBoth());
         reportPeer(attempt, Operation.FLUSH, 0, 0);
         return attempt;
     }
@@ -410,9 +410,9 @@ public final class PairDevice implements BlockDevice, Abortable {
     private void finishWrite(ReplicatedRequest attempt, long offset, long length) throws BlockException {
         reportPeer(attempt, Operation.WRITE, offset, length);
         if (!attempt.refused()) {
-            lacking.add(offset, length);
+            outOfSync.add(offset, length);
             if (attempt.localFailure != null && attempt.replica != null) {
-                OutOfSyncTracker.add(lacking.differing, offset, length);
+                OutOfSyncTracker.add(outOfSync.differing, offset, length);
             }
         }
         acknowledge(attempt, Operation.WRITE, offset, length);

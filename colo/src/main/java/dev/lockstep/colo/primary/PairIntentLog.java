@@ -5,7 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.bitmap.RegionLog;
 import dev.lockstep.block.bitmap.WriteIntentBitmap;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
@@ -46,7 +46,7 @@ final class PairIntentLog implements AutoCloseable {
             }
             // A file that returned after a power failure would be trusted, and would lack the writes from now on.
             if (Files.deleteIfExists(file)) {
-                FolderSync.around(file);
+                DirectorySync.parentOf(file);
             }
             warn(e);
             return null;
@@ -60,7 +60,7 @@ final class PairIntentLog implements AutoCloseable {
     }
 
     /// Returns the generation in which the peer was last in sync, if the marks cover all changes since.
-    Optional<Nonce> wholeIn() {
+    Optional<Nonce> lastSyncedGeneration() {
         UUID known = log.baseline();
         return known.equals(RegionLog.NOTHING)
                 ? Optional.empty()
@@ -69,7 +69,7 @@ final class PairIntentLog implements AutoCloseable {
 
     /// Returns the baseline generation together with the marked regions.
     Optional<Diverged> diverged() {
-        return wholeIn().map(generation -> new Diverged(generation, marked(0, log.regions())));
+        return lastSyncedGeneration().map(generation -> new Diverged(generation, marked(0, log.regions())));
     }
 
     /// Returns the marked regions from `from` to before `to`.
@@ -89,8 +89,8 @@ final class PairIntentLog implements AutoCloseable {
     }
 
     /// Adds every cluster of a marked region.
-    void addTo(ClusterBitmap lacking) {
-        log.addMarkedTo(lacking, OutOfSyncTracker.CLUSTER_BYTES);
+    void addTo(ClusterBitmap outOfSync) {
+        log.addMarkedTo(outOfSync, OutOfSyncTracker.CLUSTER_BYTES);
     }
 
     /// Marks a range that is about to be written to, if that needs no waiting.
@@ -109,19 +109,19 @@ final class PairIntentLog implements AutoCloseable {
     ///
     /// @param marksAll whether the peer may differ outside the marks. A first baseline always marks every region
     /// @return whether a new baseline was set
-    boolean rebase(Optional<Nonce> wholeIn, boolean marksAll) throws BlockException {
-        if (log.isDisabled() || wholeIn.equals(wholeIn())) {
+    boolean rebase(Optional<Nonce> lastSyncedGeneration, boolean marksAll) throws BlockException {
+        if (log.isDisabled() || lastSyncedGeneration.equals(lastSyncedGeneration())) {
             return false;
         }
-        Optional<UUID> next = wholeIn.map(it -> new UUID(it.high(), it.low()));
+        Optional<UUID> next = lastSyncedGeneration.map(it -> new UUID(it.high(), it.low()));
         if (next.isEmpty()) {
             log.disown();
-        } else if (marksAll || wholeIn().isEmpty()) {
+        } else if (marksAll || lastSyncedGeneration().isEmpty()) {
             log.rebase(next.get());
         } else {
             log.moveBaseline(next.get());
         }
-        return wholeIn.isPresent() && !log.isDisabled();
+        return lastSyncedGeneration.isPresent() && !log.isDisabled();
     }
 
     /// Clears the mark of a region that is in sync. No write to it may be in progress.
@@ -139,7 +139,7 @@ final class PairIntentLog implements AutoCloseable {
     /// Closes the bitmap, and deletes its file if it has no baseline.
     @Override
     public void close() throws IOException {
-        boolean hasBaseline = wholeIn().isPresent();
+        boolean hasBaseline = lastSyncedGeneration().isPresent();
         log.close();
         if (!hasBaseline) {
             Files.deleteIfExists(file);

@@ -90,7 +90,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
     public PrimaryExecutor(
             PairNodes nodes,
             Gate local,
-            OutOfSyncTracker lacking,
+            OutOfSyncTracker outOfSync,
             GuestGate guest,
             Supplier<Peer> peer,
             Settings settings,
@@ -102,7 +102,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         this.settings = settings;
         this.post = post;
         this.reports = reports;
-        this.pair = new PairDevice(local, lacking, this);
+        this.pair = new PairDevice(local, outOfSync, this);
         this.clearing = new Periodic("colo-clear-marks", settings.clearInterval(), this::clearIdleMarks);
     }
 
@@ -188,7 +188,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
             case Action.ShutGuest() -> shutGuest();
             case Action.OpenGuest() -> openGuest();
             case Action.FailRemote(String reason) -> losePeer(reason).ifPresent(this::release);
-            case Action.InvalidatePeer() -> pair.lacking().invalidate();
+            case Action.InvalidatePeer() -> pair.outOfSync().invalidate();
             case Action.StartCopy() -> startCopy();
             default -> {
                 return false;
@@ -281,7 +281,7 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         if (source != null) {
             LOG.info(
                     "this disk may lack acknowledged writes after a crash; copying up to {} bytes back from the secondary",
-                    pair.lacking().bytes());
+                    pair.outOfSync().bytes());
             pair.resyncIo(source.replica()).copyBack();
             endFlush(ticket, pair.flushNow());
         }

@@ -20,15 +20,15 @@ final class ResyncIo {
     private static final int COPY_BACK_CLUSTERS = 16;
 
     private final Gate local;
-    private final OutOfSyncTracker lacking;
+    private final OutOfSyncTracker outOfSync;
     private final RangeLock ranges;
     private final AttachedPeer replica;
     private final PairListener listener;
 
-    ResyncIo(Gate local, OutOfSyncTracker lacking, AttachedPeer replica, PairListener listener) {
+    ResyncIo(Gate local, OutOfSyncTracker outOfSync, AttachedPeer replica, PairListener listener) {
         this.local = local;
-        this.lacking = lacking;
-        this.ranges = lacking.ranges;
+        this.outOfSync = outOfSync;
+        this.ranges = outOfSync.ranges;
         this.replica = replica;
         this.listener = listener;
     }
@@ -37,7 +37,7 @@ final class ResyncIo {
     ClusterBitmap begin() {
         // Wait for the writes that began before the peer was attached. Later ones reach both disks.
         ranges.shared(0, local.size()).close();
-        ClusterBitmap uncopied = lacking.beginResync();
+        ClusterBitmap uncopied = outOfSync.beginResync();
         replica.hasRecentWrites = true;
         return uncopied;
     }
@@ -47,7 +47,7 @@ final class ResyncIo {
         // Wait for inline writes that timed out: they finish in the background, outside the guest's
         // gate.
         ranges.shared(0, local.size()).close();
-        ClusterBitmap differing = lacking.differing;
+        ClusterBitmap differing = outOfSync.differing;
         ByteBuffer buffer = CopyBuffers.allocate(OutOfSyncTracker.CLUSTER_BYTES);
         for (long cluster = differing.nextSet(0);
                 cluster < differing.size();
@@ -56,7 +56,7 @@ final class ResyncIo {
             int length = (int) Math.min(OutOfSyncTracker.CLUSTER_BYTES, local.size() - offset);
             try (var _ = ranges.shared(offset, length)) {
                 copyHeld(offset, buffer.clear().limit(length));
-                lacking.add(offset, length);
+                outOfSync.add(offset, length);
                 differing.clear(cluster);
             }
         }
@@ -72,7 +72,7 @@ final class ResyncIo {
     /// Copies the out-of-sync clusters that differ from the peer to the local disk. The guest is held, and the clusters
     /// stay out of sync.
     void copyBack() throws BlockException {
-        ClusterBitmap marked = lacking.all();
+        ClusterBitmap marked = outOfSync.all();
         ByteBuffer ours = CopyBuffers.allocate(COPY_BACK_CLUSTERS * OutOfSyncTracker.CLUSTER_BYTES);
         ByteBuffer theirs = CopyBuffers.allocate(ours.capacity());
         long first = marked.nextSet(0);
@@ -136,12 +136,12 @@ final class ResyncIo {
             replica.gate.read(offset, theirs.duplicate());
             boolean equal = ours.equals(theirs);
             if (!equal && repair) {
-                lacking.begin(offset, length);
+                outOfSync.begin(offset, length);
                 try {
                     onPeer(offset, length, peer -> peer.write(offset, ours, WriteFlag.NONE));
                 } finally {
                     // A flush that begins before the write ends does not cover it.
-                    lacking.add(offset, length);
+                    outOfSync.add(offset, length);
                 }
             }
             return equal;

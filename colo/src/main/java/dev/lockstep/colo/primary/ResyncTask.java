@@ -104,7 +104,7 @@ final class ResyncTask {
         if (offset > savedBytes) {
             pair.flushWith(replica);
             uncopied.clear(0, Math.ceilDiv(offset, OutOfSyncTracker.CLUSTER_BYTES));
-            pair.lacking().clearMarks(pair.lacking().marked(savedBytes, offset));
+            pair.outOfSync().clearMarks(pair.outOfSync().marked(savedBytes, offset));
             savedBytes = offset;
         }
     }
@@ -146,7 +146,7 @@ final class ResyncTask {
     /// Returns the number of bytes to copy.
     long totalBytes() {
         long total = totalBytes;
-        return total < 0 ? pair.lacking().bytes() : total;
+        return total < 0 ? pair.outOfSync().bytes() : total;
     }
 
     /// Selects the out-of-sync ranges, except those that are holes on both disks. The copy calls this from

@@ -4,7 +4,7 @@ package dev.lockstep.colo.secondary;
 /// before the report has returned also report.
 final class FirstWrite implements ObservedDevice.Observer {
     private final SecondaryStack.Listener listener;
-    private volatile boolean told;
+    private volatile boolean reported;
 
     FirstWrite(SecondaryStack.Listener listener) {
         this.listener = listener;
@@ -12,9 +12,9 @@ final class FirstWrite implements ObservedDevice.Observer {
 
     @Override
     public void beforeWrite() {
-        if (!told) {
+        if (!reported) {
             listener.guestWrites();
-            told = true;
+            reported = true;
         }
     }
 }

@@ -73,7 +73,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
                 BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
             case SecondaryOptions.Buffers.Folder(Path path) ->
                 BufferSource.of(settings.decorator().apply(BufferStore.inFolder(path)));
-            case SecondaryOptions.Buffers.Durable(Path path) -> DurableBuffers.open(new BufferFolder(path));
+            case SecondaryOptions.Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path));
         };
         this.stack = new SecondaryStack(disk, guest, source, settings.limitBytes(), this);
     }
@@ -81,7 +81,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     /// Empties durable buffers that are not open, because the disk is about to get another size.
     public static void discardBuffers(SecondaryOptions.@Nullable Buffers place) throws IOException {
         if (place instanceof SecondaryOptions.Buffers.Durable(Path directory)) {
-            BufferFolder.forget(directory);
+            BufferDirectory.forget(directory);
         }
     }
 

@@ -1,6 +1,6 @@
 package dev.lockstep.colo.store;
 
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.DiskIdentity;
@@ -104,7 +104,7 @@ public final class DiskMarks {
             Path file = disks.get(index).disk().file();
             FileTime modified = modified(disks.get(index).disk());
             if (file != null && modified != null) {
-                FolderSync.withMetadata(file);
+                DirectorySync.withMetadata(file);
                 lines.append(STOPPED)
                         .append(index)
                         .append(' ')

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.colo.Disks;
@@ -316,17 +317,7 @@ public final class StateFile implements AutoCloseable {
         } catch (AtomicMoveNotSupportedException e) {
             throw new IOException("its file system cannot rename atomically", e);
         }
-        syncFolder(slot);
-    }
-
-    /// Syncs the parent directory, which makes the creation or deletion of a file durable.
-    public static void syncFolder(Path file) throws IOException {
-        Path folder = file.toAbsolutePath().getParent();
-        if (folder != null) {
-            try (FileChannel channel = FileChannel.open(folder, StandardOpenOption.READ)) {
-                channel.force(true);
-            }
-        }
+        DirectorySync.parentOf(slot);
     }
 
     private static FileLock lock(Path path, FileChannel channel) throws IOException {

@@ -93,7 +93,7 @@ class PairDeviceTest {
     }
 
     private static ResyncTask fullResync(PairDevice device, AttachedPeer replica) {
-        device.lacking().invalidate();
+        device.outOfSync().invalidate();
         return new ResyncTask(device, replica);
     }
 
@@ -182,18 +182,18 @@ class PairDeviceTest {
         writers.forEach(Request::succeeds);
         assertEquals(360, acknowledged.get());
         assertEquals(1, recorder.peerFailures.size());
-        assertTrue(device.lacking().bytes() > 0);
+        assertTrue(device.outOfSync().bytes() > 0);
     }
 
     @Test
     void a_flush_reaches_both_disks_and_clears_the_out_of_sync_ranges() throws BlockException {
         pairUp();
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
-        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
         guest.flush();
         assertEquals(1, near.flushes.get());
         assertEquals(1, far.flushes.get());
-        assertEquals(0, pair.lacking().bytes());
+        assertEquals(0, pair.outOfSync().bytes());
     }
 
     @Test
@@ -212,7 +212,7 @@ class PairDeviceTest {
     @Test
     void the_replication_context_reports_the_out_of_sync_ranges() throws BlockException {
         pairUp();
-        MetaContext context = MetaContext.replication(pair.lacking());
+        MetaContext context = MetaContext.replication(pair.outOfSync());
         long size = pair.size();
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
         pair.write(OutOfSyncTracker.CLUSTER_BYTES, ByteBuffer.allocate(512), WriteFlag.NONE);
@@ -221,13 +221,13 @@ class PairDeviceTest {
                 new MetaContext.Status(OutOfSyncTracker.CLUSTER_BYTES, 1),
                 new MetaContext.Status(size - 2 * OutOfSyncTracker.CLUSTER_BYTES, 0));
         assertEquals(written, context.statuses(0, size));
-        ClusterBitmap before = pair.lacking().beginFlush();
+        ClusterBitmap before = pair.outOfSync().beginFlush();
         assertEquals(written, context.statuses(0, size), "while both nodes flush");
-        pair.lacking().endFlush(before, true);
+        pair.outOfSync().endFlush(before, true);
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
         pair.detach();
         pair.attach(new Gate(new MemoryDevice("fresh", size)), false);
-        pair.lacking().invalidate();
+        pair.outOfSync().invalidate();
         assertEquals(List.of(new MetaContext.Status(size, 1)), context.statuses(0, size));
         pair.peerInSync();
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
@@ -242,7 +242,7 @@ class PairDeviceTest {
         flush.assertStillPending();
         pair.permit(Acknowledgement.LOCAL_ONLY);
         flush.succeeds();
-        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
     }
 
     @Test
@@ -258,9 +258,9 @@ class PairDeviceTest {
         pair.permit(Acknowledgement.BOTH);
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
         guest.flush();
-        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
         guest.flush();
-        assertEquals(0, pair.lacking().bytes());
+        assertEquals(0, pair.outOfSync().bytes());
     }
 
     @Test
@@ -277,7 +277,7 @@ class PairDeviceTest {
         guest.flush();
         pair.reconcile();
         assertSame();
-        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes(), "until the next flush");
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes(), "until the next flush");
     }
 
     @Test
@@ -285,7 +285,7 @@ class PairDeviceTest {
         FilterDevice peer = new FilterDevice(new Gate(far)) {
             @Override
             public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-                pair.lacking().endFlush(pair.lacking().beginFlush(), true);
+                pair.outOfSync().endFlush(pair.outOfSync().beginFlush(), true);
                 super.write(offset, source, flags);
             }
         };
@@ -298,7 +298,7 @@ class PairDeviceTest {
         far.badByte = -1;
         assertFalse(repair(io));
         assertTrue(repair(io));
-        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.lacking().bytes());
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
     }
 
     /// Repairs the first cluster, and returns whether it was already equal on both nodes.
@@ -390,7 +390,7 @@ class PairDeviceTest {
         ResyncTask late = fullResync(pair, pair.attach(new Gate(far), false));
         pair.detach();
         AttachedPeer replica = pair.attach(new Gate(next), false);
-        pair.lacking().invalidate();
+        pair.outOfSync().invalidate();
         late.run();
         assertEquals(0, next.writes.get());
         assertFalse(replica.inSync || replica.hasRecentWrites);

@@ -69,7 +69,7 @@ class PairIntentLogTest {
 
     private void assertAbandoned() {
         assertTrue(log.markNow(DISK_BYTES / 2, 1));
-        assertEquals(Optional.empty(), log.wholeIn());
+        assertEquals(Optional.empty(), log.lastSyncedGeneration());
         assertFalse(Files.exists(file), "the next process would trust the bitmap");
     }
 }

@@ -192,13 +192,13 @@ class DurableBuffersTest implements SecondaryStack.Listener {
 
     private SecondaryStack begin(BlockDevice disk) throws BlockException {
         SecondaryStack stack = new SecondaryStack(
-                new Gate(disk), new GuestGate(disk), DurableBuffers.open(new BufferFolder(directory)), 16 * MIB, this);
+                new Gate(disk), new GuestGate(disk), DurableBuffers.open(new BufferDirectory(directory)), 16 * MIB, this);
         stack.requireBuffers().begin(FIRST);
         return stack;
     }
 
     private SecondaryStack restart(BlockDevice disk, Identity checkpoint) throws BlockException {
-        DurableBuffers buffers = DurableBuffers.open(new BufferFolder(directory));
+        DurableBuffers buffers = DurableBuffers.open(new BufferDirectory(directory));
         SecondaryStack stack = new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, 16 * MIB, this);
         assertTrue(stack.requireBuffers().adopt(new DurableRecord(Standing.FOLLOWING, checkpoint, true, false)));
         stack.requireBuffers().prepare();

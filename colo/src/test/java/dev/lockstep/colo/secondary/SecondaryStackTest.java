@@ -310,7 +310,7 @@ class SecondaryStackTest {
         return switch (history % 4) {
             case 0 -> BufferSource.of(BufferStore.inFolder(directory.resolve("buffers")));
             case 1 -> BufferSource.of(BufferStore.inMemory());
-            case 2 -> DurableBuffers.open(new BufferFolder(directory.resolve("durable" + history)));
+            case 2 -> DurableBuffers.open(new BufferDirectory(directory.resolve("durable" + history)));
             default -> BufferSource.of(MemoryDevice::new);
         };
     }

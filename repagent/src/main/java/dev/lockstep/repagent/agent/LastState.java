@@ -1,6 +1,6 @@
 package dev.lockstep.repagent.agent;
 
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -81,10 +81,10 @@ public final class LastState implements AutoCloseable {
         if (note != null) {
             // After a power failure the two must still agree.
             if (changed != null && Files.exists(file)) {
-                FolderSync.withMetadata(file);
+                DirectorySync.withMetadata(file);
             }
             Files.writeString(note, describe());
-            FolderSync.withMetadata(note);
+            DirectorySync.withMetadata(note);
         }
     }
 }

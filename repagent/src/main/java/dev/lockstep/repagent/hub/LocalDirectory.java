@@ -3,7 +3,7 @@ package dev.lockstep.repagent.hub;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.PageCache;
 import java.io.IOException;
 import java.lang.foreign.Arena;
@@ -50,7 +50,7 @@ record LocalDirectory(Path path) implements MachineDirectory {
     public BlockDevice create(String name) throws IOException {
         delete(name);
         BlockDevice file = FileDevice.create(options(name), 0);
-        FolderSync.around(path.resolve(name));
+        DirectorySync.parentOf(path.resolve(name));
         return file;
     }
 
@@ -88,6 +88,6 @@ record LocalDirectory(Path path) implements MachineDirectory {
             file.force(true);
         }
         Files.move(fresh, path.resolve(name), StandardCopyOption.ATOMIC_MOVE, StandardCopyOption.REPLACE_EXISTING);
-        FolderSync.around(path.resolve(name));
+        DirectorySync.parentOf(path.resolve(name));
     }
 }

@@ -6,7 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.FolderSync;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.PageCache;
 import java.io.IOException;
 import java.nio.file.DirectoryStream;
@@ -19,12 +19,12 @@ import java.util.Objects;
 
 /// The directory of durable buffers, which is created if it is missing. Open files are locked, so two
 /// nodes cannot share them. Not thread-safe.
-final class BufferFolder implements DurableBuffers.Files {
-    private final Path folder;
+final class BufferDirectory implements DurableBuffers.Files {
+    private final Path directory;
     private final Map<String, FileDevice> opened = new HashMap<>();
 
-    BufferFolder(Path folder) {
-        this.folder = folder;
+    BufferDirectory(Path directory) {
+        this.directory = directory;
     }
 
     @Override
@@ -33,12 +33,12 @@ final class BufferFolder implements DurableBuffers.Files {
         if (device != null) {
             return device;
         }
-        Path file = folder.resolve(name);
+        Path file = directory.resolve(name);
         try {
-            Files.createDirectories(folder);
+            Files.createDirectories(directory);
             if (!Files.exists(file)) {
                 Files.createFile(file);
-                FolderSync.around(file);
+                DirectorySync.parentOf(file);
             }
         } catch (IOException e) {
             throw failure(e);
@@ -51,7 +51,7 @@ final class BufferFolder implements DurableBuffers.Files {
 
     @Override
     public boolean exists(String name) {
-        return Files.exists(folder.resolve(name));
+        return Files.exists(directory.resolve(name));
     }
 
     @Override
@@ -61,8 +61,8 @@ final class BufferFolder implements DurableBuffers.Files {
             device.close();
         }
         try {
-            if (Files.deleteIfExists(folder.resolve(name))) {
-                FolderSync.around(folder.resolve(name));
+            if (Files.deleteIfExists(directory.resolve(name))) {
+                DirectorySync.parentOf(directory.resolve(name));
             }
         } catch (IOException e) {
             throw failure(e);
@@ -71,17 +71,17 @@ final class BufferFolder implements DurableBuffers.Files {
 
     private BlockException failure(IOException cause) {
         return new BlockException(
-                Kind.IO, "directory %s cannot hold buffers: %s".formatted(folder, FileErrors.reason(cause)), cause);
+                Kind.IO, "directory %s cannot hold buffers: %s".formatted(directory, FileErrors.reason(cause)), cause);
     }
 
     /// Deletes the files that tie the buffers in a directory to a checkpoint. They must not be open.
-    static void forget(Path folder) throws IOException {
-        try (DirectoryStream<Path> files = Files.newDirectoryStream(folder, "[ab].hidden.{map,blocks}")) {
+    static void forget(Path directory) throws IOException {
+        try (DirectoryStream<Path> files = Files.newDirectoryStream(directory, "[ab].hidden.{map,blocks}")) {
             for (Path file : files) {
                 Files.delete(file);
             }
         }
-        FolderSync.around(folder.resolve("maps"));
+        DirectorySync.parentOf(directory.resolve("maps"));
     }
 
     @Override
