@@ -12,6 +12,7 @@ import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.img.ImgCommand;
 import dev.lockstep.cli.vm.VmCommand;
 import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
@@ -171,6 +172,7 @@ class CommandLineTest {
         command.getSubcommands().values().forEach(sub -> collect(sub, all));
     }
 
+    @SuppressWarnings("deprecation")
     private static SecondaryOptions secondary(String name, String monitor, boolean insecure) {
         return new SecondaryOptions(
                 name,
@@ -182,7 +184,7 @@ class CommandLineTest {
                 Path.of("S.raw.lockstep"),
                 SecondaryOptions.RAM_LIMIT_BYTES_DEFAULT,
                 OnPeerLoss.CONTINUE,
-                PrimaryOptions.IO_TIMEOUT_DEFAULT,
+                OptionRules.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 null,
                 null,
@@ -192,6 +194,7 @@ class CommandLineTest {
                 PairTls.NONE);
     }
 
+    @SuppressWarnings("deprecation")
     private static PrimaryOptions primary(String name, String monitor, boolean insecure) {
         return new PrimaryOptions(
                 name,
@@ -204,7 +207,7 @@ class CommandLineTest {
                 SyncMode.UNSPECIFIED,
                 OnPeerLoss.CONTINUE,
                 false,
-                PrimaryOptions.IO_TIMEOUT_DEFAULT,
+                OptionRules.IO_TIMEOUT_DEFAULT,
                 Checkpoints.WHEN_ASKED,
                 null,
                 false,

@@ -156,8 +156,8 @@ public final class Actor implements AutoCloseable {
     }
 
     /// Returns what is wrong with the node or its arbiter, or null.
-    public @Nullable String trouble() {
-        return node.error().orElseGet(() -> arbitration == null ? null : arbitration.trouble());
+    public @Nullable String lastError() {
+        return node.error().orElseGet(() -> arbitration == null ? null : arbitration.lastError());
     }
 
     /// Returns why the arbiter cannot be used; null if it can, or if there is none.

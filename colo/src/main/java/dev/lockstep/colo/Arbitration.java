@@ -29,7 +29,7 @@ final class Arbitration implements AutoCloseable {
     private final Actor actor;
     private final Thread keeper = Thread.ofVirtual().name("colo-arbiter").unstarted(this::keepLease);
     /// Why the arbiter cannot be used; null if it can.
-    private volatile @Nullable String trouble;
+    private volatile @Nullable String lastError;
 
     /// Why the last claim was not granted; null if it was.
     private volatile @Nullable String refusal;
@@ -52,14 +52,14 @@ final class Arbitration implements AutoCloseable {
 
     /// Returns why this node cannot continue without its peer; null if it can.
     @Nullable
-    String trouble() {
-        return refusal != null && actor.node().state() == State.DEGRADED ? refusal : trouble;
+    String lastError() {
+        return refusal != null && actor.node().state() == State.DEGRADED ? refusal : lastError;
     }
 
     /// Returns why the arbiter cannot be used; null if it can.
     @Nullable
     String fault() {
-        return trouble;
+        return lastError;
     }
 
     /// Submits a claim in the background, and posts the outcome.
@@ -95,9 +95,9 @@ final class Arbitration implements AutoCloseable {
         while (!closed) {
             ReplicaState node = actor.node();
             try {
-                trouble = poll(node);
+                lastError = poll(node);
             } catch (IOException | RuntimeException e) {
-                trouble = reason(e) + CONSEQUENCE;
+                lastError = reason(e) + CONSEQUENCE;
             } catch (InterruptedException _) {
                 return;
             }

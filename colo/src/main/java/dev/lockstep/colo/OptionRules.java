@@ -6,6 +6,9 @@ import java.util.regex.Pattern;
 
 /// Validates the options of a node. Each error message names the option.
 public final class OptionRules {
+    /// The default I/O time-out, which is shorter than the 30 s disk time-out of a Linux guest.
+    public static final Duration IO_TIMEOUT_DEFAULT = Duration.ofSeconds(10);
+
     /// 1 to 31 characters, as QEMU's node names: `NAME/SESSION` must fit an export's name too.
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
 

@@ -16,6 +16,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.colo.Disks.Disk;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
@@ -243,7 +244,7 @@ public final class PairNodes implements AutoCloseable {
     /// @param device what the guest sees
     /// @param hidden the disk at the checkpoint; null without buffers
     /// @param buffers where the checkpoint is kept; null if there is none
-    public Gate serve(BlockDevice device, @Nullable BlockDevice hidden, SecondaryOptions.@Nullable Buffers buffers)
+    public Gate serve(BlockDevice device, @Nullable BlockDevice hidden, @Nullable Buffers buffers)
             throws BlockException {
         Node local = target(disk);
         graph.rename(local, FOLLOWING, local.driver());

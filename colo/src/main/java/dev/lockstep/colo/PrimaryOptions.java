@@ -30,6 +30,8 @@ import org.jspecify.annotations.Nullable;
 /// @param force overwrite even a secondary that was promoted or is newer
 /// @param insecure allow `monitor` on an address that other hosts reach without TLS
 /// @param tls the TLS settings for TCP addresses
+/// @deprecated use `NodeOptions`
+@Deprecated
 public record PrimaryOptions(
         String name,
         Disks disks,
@@ -48,7 +50,7 @@ public record PrimaryOptions(
         boolean insecure,
         PairTls tls) {
     /// Shorter than the 30 s disk time-out of a Linux guest.
-    public static final Duration IO_TIMEOUT_DEFAULT = Duration.ofSeconds(10);
+    public static final Duration IO_TIMEOUT_DEFAULT = OptionRules.IO_TIMEOUT_DEFAULT;
 
     /// Checks what can be checked without touching the disk or the network.
     public PrimaryOptions {

@@ -11,6 +11,8 @@ import org.jspecify.annotations.Nullable;
 
 /// The options of a node that starts as the secondary or, with a partner, chooses its role.
 ///
+/// Its constructors are deprecated in favour of `NodeOptions`. The type is not, because `NodeOptions` takes [Buffers].
+///
 /// @param name the name of the pair and of both exports
 /// @param disks this node's disks
 /// @param buffers where the checkpoint buffers (the active and the hidden disk) are kept
@@ -61,8 +63,12 @@ public record SecondaryOptions(
         /// The value of `--buffers` that selects [Ram].
         String RAM = "ram";
 
-        /// The free space below which [#lackRoom] is true, in bytes.
-        long ROOM_BYTES_MIN = 16 << 20;
+        /// The free space below which [#isLowOnSpace] is true, in bytes.
+        long FREE_BYTES_MIN = 16 << 20;
+
+        /// @deprecated use [#FREE_BYTES_MIN]
+        @Deprecated
+        long ROOM_BYTES_MIN = FREE_BYTES_MIN;
 
         /// Volatile buffers in memory.
         record Ram() implements Buffers {
@@ -73,7 +79,20 @@ public record SecondaryOptions(
         }
 
         /// Volatile buffers in sparse files. The directory is created if it is missing.
-        record Folder(Path path) implements Buffers {
+        sealed interface Directory extends Buffers {
+            /// Returns buffers in the directory `path`.
+            static Directory of(Path path) {
+                return new Folder(path);
+            }
+
+            Path path();
+        }
+
+        /// The only implementation of [Directory].
+        ///
+        /// @deprecated use [Directory]
+        @Deprecated
+        record Folder(Path path) implements Directory {
             @Override
             public String toString() {
                 return path.toString();
@@ -90,12 +109,24 @@ public record SecondaryOptions(
         }
 
         /// Whether the file system of the buffers is nearly full.
-        default boolean lackRoom() {
+        default boolean isLowOnSpace() {
             return switch (this) {
                 case Ram _ -> false;
-                case Folder(Path path) -> path.toFile().getUsableSpace() < ROOM_BYTES_MIN;
-                case Durable(Path path) -> path.toFile().getUsableSpace() < ROOM_BYTES_MIN;
+                case Directory directory -> directory.path().toFile().getUsableSpace() < FREE_BYTES_MIN;
+                case Durable(Path path) -> path.toFile().getUsableSpace() < FREE_BYTES_MIN;
             };
+        }
+
+        /// @deprecated use [#isLowOnSpace]
+        @Deprecated
+        @SuppressWarnings("InlineMeSuggester")
+        default boolean lackRoom() {
+            return isLowOnSpace();
+        }
+
+        /// Returns the default limit of both buffers together, in bytes.
+        default long defaultLimitBytes() {
+            return this instanceof Ram ? 1L << 30 : 16L << 30;
         }
 
         /// Whether the buffers survive a restart.
@@ -115,17 +146,26 @@ public record SecondaryOptions(
                 }
                 return new Ram();
             }
-            return durable ? new Durable(Path.of(text)) : new Folder(Path.of(text));
+            return durable ? new Durable(Path.of(text)) : Directory.of(Path.of(text));
         }
     }
 
     /// The default limit for buffers in memory.
+    ///
+    /// @deprecated use [Buffers#defaultLimitBytes]
+    @Deprecated
     public static final long RAM_LIMIT_BYTES_DEFAULT = 1L << 30;
 
     /// The default limit for buffers in a directory.
+    ///
+    /// @deprecated use [Buffers#defaultLimitBytes]
+    @Deprecated
     public static final long FOLDER_LIMIT_BYTES_DEFAULT = 16L << 30;
 
     /// Checks what can be checked without touching the disk.
+    ///
+    /// @deprecated use `NodeOptions`
+    @Deprecated
     public SecondaryOptions {
         OptionRules.checkName(name);
         OptionRules.checkTimeout(ioTimeout);
@@ -138,6 +178,9 @@ public record SecondaryOptions(
     }
 
     /// Returns these options without `force`, which applies only to the first start.
+    ///
+    /// @deprecated use `NodeOptions`
+    @Deprecated
     public SecondaryOptions withoutForce() {
         return new SecondaryOptions(
                 name,
@@ -160,16 +203,17 @@ public record SecondaryOptions(
     }
 
     /// Returns the default buffer limit in bytes.
+    ///
+    /// @deprecated use [Buffers#defaultLimitBytes]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
     public static long defaultLimitBytes(Buffers buffers) {
-        return switch (buffers) {
-            case Buffers.Ram _ -> RAM_LIMIT_BYTES_DEFAULT;
-            case Buffers.Folder _, Buffers.Durable _ -> FOLDER_LIMIT_BYTES_DEFAULT;
-        };
+        return buffers.defaultLimitBytes();
     }
 
     /// Creates the options of a secondary with one disk, no arbiter and no automatic role selection.
     ///
-    /// @deprecated use the form that takes [Disks]
+    /// @deprecated use `NodeOptions`
     @Deprecated
     @SuppressWarnings("InlineMeSuggester")
     public SecondaryOptions(

@@ -1,7 +1,7 @@
 /// The API of a synchronously replicated pair, and the parts that both roles share.
 ///
-/// A running node is a [Side]. It is started from [dev.lockstep.colo.node.NodeOptions], or from
-/// [PrimaryOptions] or [SecondaryOptions]. [ColoMonitor] offers its operations as QMP commands, under
+/// A running node is a [Side]. It is started from [dev.lockstep.colo.node.NodeOptions].
+/// [ColoMonitor] offers its operations as QMP commands, under
 /// QEMU's names where they exist and as `colo-*` otherwise, and emits its events. [Status] is a
 /// snapshot of its state.
 ///

@@ -11,6 +11,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.quorum.QuorumEvent;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Role;
@@ -143,7 +144,7 @@ class ColoMonitorTest {
         Path file = Files.write(directory.resolve("d.raw"), new byte[1 << 20]);
         NullDevice inside = new NullDevice(1 << 20, Duration.ZERO, true);
         try (PairNodes pair = new PairNodes(monitor.daemon(), "vm1", Disks.lone(file, "raw"))) {
-            Gate _ = pair.serve(inside, inside, new SecondaryOptions.Buffers.Ram());
+            Gate _ = pair.serve(inside, inside, new Buffers.Ram());
             JsonNode nodes = Json.parse(run("query-named-block-nodes", "{}"));
             JsonNode active = nodes.get(0);
             assertEquals("active-disk", active.path("node-name").asText());

@@ -1,8 +1,8 @@
 package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.file.FileErrors;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Files;

@@ -1,9 +1,9 @@
 package dev.lockstep.cli.backup;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.cli.common.Failure;
 import java.io.IOException;
 import java.nio.file.Files;

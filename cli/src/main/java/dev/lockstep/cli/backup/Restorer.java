@@ -2,10 +2,10 @@ package dev.lockstep.cli.backup;
 
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;

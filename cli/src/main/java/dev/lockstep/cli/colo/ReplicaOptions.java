@@ -10,7 +10,7 @@ import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
-import dev.lockstep.colo.PrimaryOptions;
+import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.Mode;
@@ -127,7 +127,7 @@ final class ReplicaOptions {
             paramLabel = "SECONDS",
             description =
                     "How long a request may stay unanswered before the secondary counts as lost, or the local disk as failed. Default: 10.")
-    private Duration ioTimeout = PrimaryOptions.IO_TIMEOUT_DEFAULT;
+    private Duration ioTimeout = OptionRules.IO_TIMEOUT_DEFAULT;
 
     @Option(
             names = "--resync-rate",

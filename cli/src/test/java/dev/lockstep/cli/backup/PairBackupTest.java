@@ -9,6 +9,7 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.OnPeerLoss;
@@ -33,6 +34,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// Backups of a pair whose nodes run in this process.
 @Slow
+@SuppressWarnings("deprecation") // tests the released entry points
 class PairBackupTest {
     private static final int CLUSTER = 64 << 10;
 
@@ -119,7 +121,7 @@ class PairBackupTest {
                 PairNode.start(new SecondaryOptions(
                         "vm1",
                         new Disks(disks),
-                        new SecondaryOptions.Buffers.Durable(directory.resolve(host + ".buffers")),
+                        new Buffers.Durable(directory.resolve(host + ".buffers")),
                         socket(host + ".target"),
                         socket(host + ".nbd"),
                         socket(host + ".mon"),

@@ -2,7 +2,7 @@ package dev.lockstep.colo.junit;
 
 import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -51,7 +51,7 @@ public final class TestPair {
                 .monitor(socket(name + ".monitor"))
                 .peer(socket(peer + ".target.relay"), socket(peer + ".monitor.relay"));
         if (settings.mode() != Mode.SYNC) {
-            options.buffers(new SecondaryOptions.Buffers.Durable(directory.resolve(name + ".buffers")));
+            options.buffers(new Buffers.Durable(directory.resolve(name + ".buffers")));
         }
         return new TestNode(name, disk, options);
     }

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.block.file.DirectorySync;
 import static java.nio.file.StandardOpenOption.CREATE;
 import static java.nio.file.StandardOpenOption.SYNC;
 import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
@@ -8,12 +7,12 @@ import static java.nio.file.StandardOpenOption.WRITE;
 
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Standing;
-import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;

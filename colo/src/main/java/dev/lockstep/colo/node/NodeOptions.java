@@ -5,8 +5,7 @@ import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.PrimaryOptions;
-import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Checkpoints;
@@ -93,8 +92,7 @@ public final class NodeOptions {
         state = given.state != null
                 ? given.state
                 : required(disks.defaultState(), "--state, for a disk that is not a regular file,");
-        long limit =
-                given.bufferLimit.orElse(given.buffers == null ? 0 : SecondaryOptions.defaultLimitBytes(given.buffers));
+        long limit = given.bufferLimit.orElse(given.buffers == null ? 0 : given.buffers.defaultLimitBytes());
         buffers = new SecondaryExecutor.BufferSettings(given.buffers, limit, given.bufferDecorator);
         sync = given.sync;
         force = given.force;
@@ -235,7 +233,7 @@ public final class NodeOptions {
         private @Nullable NbdUri peerTarget;
         private @Nullable Address peerMonitor;
         private @Nullable Path state;
-        private SecondaryOptions.@Nullable Buffers buffers;
+        private @Nullable Buffers buffers;
         private Optional<Long> bufferLimit = Optional.empty();
         private Optional<Duration> checkpointEvery = Optional.empty();
         private Optional<OnFullBuffers> onFullBuffers = Optional.empty();
@@ -244,7 +242,7 @@ public final class NodeOptions {
         private boolean autoResync;
         private long resyncRate;
         private Duration clearInterval = Duration.ofSeconds(20);
-        private Duration ioTimeout = PrimaryOptions.IO_TIMEOUT_DEFAULT;
+        private Duration ioTimeout = OptionRules.IO_TIMEOUT_DEFAULT;
         private Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
         private Optional<Duration> clientTimeout = Optional.empty();
         private Duration hookTimeout = HOOK_TIMEOUT_DEFAULT;
@@ -301,7 +299,7 @@ public final class NodeOptions {
         }
 
         /// Sets where the checkpoint buffers are kept. By default there are none.
-        public Builder buffers(SecondaryOptions.Buffers buffers) {
+        public Builder buffers(Buffers buffers) {
             this.buffers = buffers;
             return this;
         }
@@ -478,7 +476,7 @@ public final class NodeOptions {
 
             supervised = true;
             mode = Mode.COLO;
-            buffers = Objects.requireNonNullElseGet(buffers, SecondaryOptions.Buffers.Ram::new);
+            buffers = Objects.requireNonNullElseGet(buffers, Buffers.Ram::new);
             return this;
         }
 

@@ -1,7 +1,7 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.colo.PairNodes;
-import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.DiskState;
@@ -34,8 +34,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         DataPath path = executor.path();
         Optional<PrimaryExecutor> primary = Optional.ofNullable(path.primary());
         boolean isSecondary = node.role() == Role.SECONDARY;
-        SecondaryOptions.Buffers buffers =
-                isSecondary || node.state() == State.FAILING_OVER ? options.buffers.place() : null;
+        Buffers buffers = isSecondary || node.state() == State.FAILING_OVER ? options.buffers.place() : null;
         String peer =
                 executor.peer().peer().map(it -> it.monitor().toString()).orElse(isSecondary ? primaryAddress : null);
         return new Status(
@@ -52,7 +51,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 (isSecondary ? path.secondary().bufferUse() : node.peerBuffers()).orElse(null),
                 peer == null ? null : new Status.Peer(peer, node.isConnected(), lastHeardMs(node)),
                 primary.flatMap(PrimaryExecutor::progress).orElse(null),
-                executor.actor().trouble(),
+                executor.actor().lastError(),
                 Advice.of(node).map(Advice::text).orElse(null),
                 disks(),
                 target == null ? null : target.format(),

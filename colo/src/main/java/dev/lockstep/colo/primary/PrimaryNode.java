@@ -10,6 +10,9 @@ import java.io.IOException;
 
 /// A node that starts as the primary, as `lockstep colo primary` runs it. It is a [ReplicaNode] configured
 /// by [PrimaryOptions].
+///
+/// @deprecated use [ReplicaNode] with the role `PRIMARY`
+@Deprecated
 public final class PrimaryNode extends DelegatingSide {
     private PrimaryNode(ReplicaNode node) {
         super(node);

@@ -8,6 +8,9 @@ import java.util.Objects;
 
 /// A node that chooses its role itself, as `lockstep colo node` runs it. It is a [ReplicaNode] configured
 /// by [SecondaryOptions] with a partner.
+///
+/// @deprecated use [ReplicaNode] with a peer and no role
+@Deprecated
 public final class PairNode extends DelegatingSide {
     private PairNode(ReplicaNode node) {
         super(node);

@@ -7,7 +7,7 @@ import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.PairNodes;
-import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -49,8 +49,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     ///
     /// @param place null if there are none
     /// @param decorator wraps the store of volatile buffers, for fault injection
-    public record BufferSettings(
-            SecondaryOptions.@Nullable Buffers place, long limitBytes, UnaryOperator<BufferStore> decorator) {}
+    public record BufferSettings(@Nullable Buffers place, long limitBytes, UnaryOperator<BufferStore> decorator) {}
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
@@ -69,18 +68,17 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         this.settings = settings;
         BufferSource source = switch (settings.place()) {
             case null -> null;
-            case SecondaryOptions.Buffers.Ram _ ->
-                BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
-            case SecondaryOptions.Buffers.Folder(Path path) ->
-                BufferSource.of(settings.decorator().apply(BufferStore.inFolder(path)));
-            case SecondaryOptions.Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path));
+            case Buffers.Ram _ -> BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
+            case Buffers.Directory directory ->
+                BufferSource.of(settings.decorator().apply(BufferStore.inFolder(directory.path())));
+            case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path));
         };
         this.stack = new SecondaryStack(disk, guest, source, settings.limitBytes(), this);
     }
 
     /// Empties durable buffers that are not open, because the disk is about to get another size.
-    public static void discardBuffers(SecondaryOptions.@Nullable Buffers place) throws IOException {
-        if (place instanceof SecondaryOptions.Buffers.Durable(Path directory)) {
+    public static void discardBuffers(@Nullable Buffers place) throws IOException {
+        if (place instanceof Buffers.Durable(Path directory)) {
             BufferDirectory.forget(directory);
         }
     }
@@ -149,8 +147,8 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         Export export = host.target().open(session, stack.openTarget(saving));
         host.monitor().daemon().list(targetId(), host.nodes().disk(), export);
         // Buffers report only when they become full, and these may be full already.
-        SecondaryOptions.Buffers place = settings.place();
-        if (place != null && (bufferUse().orElseThrow().filling() || place.lackRoom())) {
+        Buffers place = settings.place();
+        if (place != null && (bufferUse().orElseThrow().filling() || place.isLowOnSpace())) {
             host.post().accept(new Event.Filling());
         }
     }

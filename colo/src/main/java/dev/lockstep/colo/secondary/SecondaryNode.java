@@ -11,6 +11,9 @@ import java.util.function.UnaryOperator;
 
 /// A node that starts as the secondary, as `lockstep colo secondary` runs it. It is a [ReplicaNode]
 /// configured by [SecondaryOptions].
+///
+/// @deprecated use [ReplicaNode] with the role `SECONDARY`
+@Deprecated
 public final class SecondaryNode extends DelegatingSide {
     private SecondaryNode(ReplicaNode node) {
         super(node);

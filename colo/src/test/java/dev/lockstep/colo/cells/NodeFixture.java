@@ -14,6 +14,7 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.PrimaryOptions;
 import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -42,6 +43,7 @@ import java.util.Optional;
 ///
 /// The primary's disk is filled with ones and the secondary's with twos, so that a copy can be detected. Buffers
 /// left by an earlier process hold a checkpoint filled with threes.
+@SuppressWarnings("deprecation") // tests the released entry points
 final class NodeFixture {
     static final byte PRIMARY_BYTE = 1;
     static final byte SECONDARY_BYTE = 2;
@@ -134,15 +136,15 @@ final class NodeFixture {
 
     /// Starts the equivalent of `colo secondary` on a host.
     SecondaryNode secondary(String host, boolean force) throws IOException {
-        return secondary(host, new SecondaryOptions.Buffers.Ram(), force);
+        return secondary(host, new Buffers.Ram(), force);
     }
 
     /// Starts a secondary with durable buffers on a host.
     SecondaryNode durableSecondary(String host, boolean force) throws IOException {
-        return secondary(host, new SecondaryOptions.Buffers.Durable(directory.resolve("buffers")), force);
+        return secondary(host, new Buffers.Durable(directory.resolve("buffers")), force);
     }
 
-    private SecondaryNode secondary(String host, SecondaryOptions.Buffers buffers, boolean force) throws IOException {
+    private SecondaryNode secondary(String host, Buffers buffers, boolean force) throws IOException {
         return SecondaryNode.start(new SecondaryOptions(
                 "vm1",
                 Disks.lone(disk(host), "raw"),

@@ -17,7 +17,7 @@ import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.SecondaryOptions;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.DiskState;
@@ -88,7 +88,7 @@ class ReplicaNodeTest {
     @ParameterizedTest
     @EnumSource(names = {"SYNC", "CHECKPOINT"})
     void a_client_keeps_its_connection_through_switchovers_a_resize_and_a_failover(Mode mode) throws Exception {
-        startPair(it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new SecondaryOptions.Buffers.Ram()));
+        startPair(it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new Buffers.Ram()));
         try (VerifyingClient client = new VerifyingClient(export("b"))) {
             switchOver("a", "b");
             client.awaitProgress();
@@ -104,7 +104,7 @@ class ReplicaNodeTest {
             node("b").failover(FailoverTo.LATEST, false);
             client.awaitProgress();
         }
-        start("a", it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new SecondaryOptions.Buffers.Ram()));
+        start("a", it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new Buffers.Ram()));
         awaitPair("b", "a");
         assertEqualDisks();
     }
@@ -265,7 +265,7 @@ class ReplicaNodeTest {
     @Test
     void nodes_in_different_modes_do_not_pair() throws Exception {
         start("a", it -> it);
-        start("b", it -> it.mode(Mode.CHECKPOINT).buffers(new SecondaryOptions.Buffers.Ram()));
+        start("b", it -> it.mode(Mode.CHECKPOINT).buffers(new Buffers.Ram()));
         node("a").failover(FailoverTo.LATEST, false);
         await().atMost(TIMEOUT).untilAsserted(() -> {
             String status = node("a").status().toString();
@@ -301,7 +301,7 @@ class ReplicaNodeTest {
     void a_write_that_only_the_secondary_has_after_a_crash_of_the_primary_is_kept(
             Mode mode, String primary, String secondary) throws Exception {
         UnaryOperator<NodeOptions.Builder> options =
-                it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new SecondaryOptions.Buffers.Ram());
+                it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new Buffers.Ram());
         startPair(options);
         try (RemoteDevice client = open("a")) {
             write(client, 7);

@@ -54,6 +54,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Tests a primary over loopback, through the interfaces that its operator and its guest use.
+@SuppressWarnings("deprecation") // tests the released entry points
 class PrimaryNodeTest {
     private static final int SIZE = 8 << 20;
     private static final Duration TIMEOUT = Duration.ofMinutes(1);

@@ -27,6 +27,7 @@ import java.util.concurrent.locks.LockSupport;
 
 /// A scripted primary without a disk or a state machine, for testing a secondary. It uses the real monitor and
 /// replication target, and sends heartbeats while it is alive.
+@SuppressWarnings("deprecation") // tests the released entry points
 final class BarePrimary implements AutoCloseable {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 

@@ -192,7 +192,11 @@ class DurableBuffersTest implements SecondaryStack.Listener {
 
     private SecondaryStack begin(BlockDevice disk) throws BlockException {
         SecondaryStack stack = new SecondaryStack(
-                new Gate(disk), new GuestGate(disk), DurableBuffers.open(new BufferDirectory(directory)), 16 * MIB, this);
+                new Gate(disk),
+                new GuestGate(disk),
+                DurableBuffers.open(new BufferDirectory(directory)),
+                16 * MIB,
+                this);
         stack.requireBuffers().begin(FIRST);
         return stack;
     }

@@ -43,6 +43,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Tests the secondary's failure cases (3 to 7) in QEMU's block replication document, with the outcomes specified
 /// there.
+@SuppressWarnings("deprecation") // tests the released entry points
 class FailureCasesTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
@@ -64,7 +65,7 @@ class FailureCasesTest {
                 new SecondaryOptions(
                         "vm1",
                         Disks.lone(directory.resolve("S.raw"), "raw"),
-                        new Buffers.Folder(directory.resolve("buffers")),
+                        Buffers.Directory.of(directory.resolve("buffers")),
                         Address.parse("127.0.0.1:0"),
                         Address.parse("unix:" + directory.resolve("guest")),
                         monitor,

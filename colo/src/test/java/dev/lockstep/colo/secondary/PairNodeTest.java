@@ -42,6 +42,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /// Tests two nodes that run the same command and choose their roles automatically.
+@SuppressWarnings("deprecation") // tests the released entry points
 class PairNodeTest {
     private static final int SIZE = 4 << 20;
 

@@ -45,6 +45,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests a complete in-process secondary through its real listeners.
+@SuppressWarnings("deprecation") // tests the released entry points
 class SecondaryNodeTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
@@ -62,7 +63,7 @@ class SecondaryNodeTest {
     @BeforeEach
     void start() throws Exception {
         Files.write(directory.resolve("S.raw"), new byte[SIZE]);
-        buffers = new Buffers.Folder(directory.resolve("buffers"));
+        buffers = Buffers.Directory.of(directory.resolve("buffers"));
         startNode(false);
         primary = newPrimary();
     }

@@ -1,9 +1,9 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.DirectorySync;
 import dev.lockstep.block.file.PageCache;
 import java.io.IOException;
 import java.lang.foreign.Arena;
