@@ -243,6 +243,8 @@ sealed interface Operation {
         enum Stage {
             /// Drains the guest.
             DRAINING,
+            /// Closes the session, because its acknowledged writes could not be drained.
+            FENCING,
             /// Stores that there is no snapshot.
             STORING
         }

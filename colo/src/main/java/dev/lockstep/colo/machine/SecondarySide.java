@@ -86,7 +86,7 @@ final class SecondarySide {
         }
     }
 
-    /// Drops the snapshot of a resync when the buffers have no more space, because the resync must end.
+    /// Drops the snapshot of a resync when the buffers are full or have failed, because the resync must end.
     private static void dropSnapshot(Transition t, Event cause) {
         if (!t.node.hasPreSyncSnapshot || t.node.state != State.SYNCING) {
             return;
@@ -286,6 +286,18 @@ final class SecondarySide {
             // The session is closed and only the flush has failed. That disk is outdated all the more.
             outdate(t, outdating);
             return;
+        }
+        if (operation instanceof Operation.DroppingSnapshot dropping) {
+            // Buffers whose files have failed would otherwise fail every later resync too.
+            if (dropping.stage() == Operation.DroppingSnapshot.Stage.DRAINING) {
+                t.node.operation =
+                        new Operation.DroppingSnapshot(Operation.DroppingSnapshot.Stage.FENCING, fence(t, reason));
+                return;
+            }
+            if (dropping.stage() == Operation.DroppingSnapshot.Stage.FENCING) {
+                dropSnapshot(t, dropping);
+                return;
+            }
         }
         t.abort(operation instanceof Operation.Accepting ? "the secondary cannot join: " + reason : reason);
         t.act(operation instanceof Operation.Stopping ? new Action.Exit(Optional.of(reason)) : new Action.OpenGuest());
