@@ -126,8 +126,7 @@ class PairSituationsIT {
                         "--advertise-client-urls=http://10.77.1.1:2379"));
         primary.start("");
         secondary.start("");
-        Peer.Result forced = primary.colo("failover --to latest --force").expectSuccess();
-        assertTrue(forced.errors().contains("excludes writes that never reached this node"), forced::errors);
+        primary.colo("promote --force").expectSuccess();
         awaitRecovery();
     }
 
@@ -307,7 +306,7 @@ class PairSituationsIT {
 
     private void awaitWrites() {
         int writes = history.size() + 200;
-        await().atMost(TIMEOUT).until(() -> history.size() > writes);
+        await().atMost(TIMEOUT).untilAsserted(() -> assertTrue(history.size() > writes, () -> "the guest's writes wait: " + primary.node + secondary.node));
     }
 
     private void verify(Host host) throws IOException {

@@ -149,12 +149,12 @@ final class PrimarySide {
             Checkpoint.beginIfDue(t);
         } else if (mayRejoin(t)) {
             Joining.begin(t, Purpose.RESYNC, Requester.SELF, SyncMode.FULL);
-        } else if (t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
-                && t.node.holdsWrites()
-                && t.node.diskFailure.isEmpty()) {
-            goAlone(t, "continuing without the peer", Claim.Terms.UNLESS_TAKEN);
         } else {
+            // While the arbiter is unreachable, only the peer's return releases the held writes.
             notifyPeer(t);
+            if (t.settings.onPeerLoss() == OnPeerLoss.CONTINUE && t.node.holdsWrites() && t.node.diskFailure.isEmpty()) {
+            goAlone(t, "continuing without the peer", Claim.Terms.UNLESS_TAKEN);
+            }
         }
     }
 

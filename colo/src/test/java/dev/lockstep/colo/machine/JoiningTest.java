@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import java.util.List;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -73,6 +74,20 @@ class JoiningTest {
         assertEquals(Standing.STALE, notified(primary, Optional.of(PEER_ID)));
         assertEquals(Standing.PAIRED, notified(primary, Optional.empty()));
         assertEquals(Standing.STALE, notified(primary.closed(), Optional.empty()));
+    }
+
+    @Test
+    void a_primary_that_cannot_reach_the_arbiter_keeps_looking_for_its_peer() {
+        DurableRecord paired = new DurableRecord(Standing.PAIRED, Identity.first(PEER_ID), true, true);
+        StoredState stored = new StoredState(Optional.of(paired), DiskIdentity.SAME, Optional.empty());
+        ReplicaState node = new ReplicaState(TestSettings.arbitrated(), PEER_ID, Role.PRIMARY, State.DEGRADED, stored, 0);
+        Step step = next(new Step(node, List.of()), new Event.Clock());
+        step = next(step, new Event.Unreachable(step.node().operation.ticket(), "connection refused"));
+
+        step = Machine.step(step.node(), new Event.Clock(), new StepInput(Timing.RETRY_NANOS, new Nonce(1, 1)));
+
+        assertInstanceOf(Operation.Claiming.class, step.node().operation);
+        assertTrue(step.actions().stream().anyMatch(Action.Send.class::isInstance), step::toString);
     }
 
     /// Returns a node that served alone, some time after it has restarted and notified its peer.

@@ -9,7 +9,16 @@ public final class TestSettings {
         return of(buffers, false, false);
     }
 
+    /// Returns the settings of a node that chooses its role with an arbiter.
+    static Settings arbitrated() {
+        return of(Settings.Buffers.VOLATILE, true, true, true);
+    }
+
     static Settings of(Settings.Buffers buffers, boolean rejoins, boolean negotiates) {
+        return of(buffers, rejoins, negotiates, false);
+    }
+
+    private static Settings of(Settings.Buffers buffers, boolean rejoins, boolean negotiates, boolean arbitrated) {
         ModeChoice mode = new ModeChoice(Mode.COLO, ModeChoice.Source.INFERRED);
         return new Settings(
                 mode,
@@ -19,8 +28,7 @@ public final class TestSettings {
                 1,
                 Timing.HEARTBEAT_TIMEOUT_NANOS,
                 buffers,
-                Checkpoints.WHEN_ASKED,
-                false,
+                Checkpoints.WHEN_ASKED, arbitrated,
                 false);
     }
 }
