@@ -237,6 +237,19 @@ public final class Supervisor implements AutoCloseable {
     /// Protects the guest without the delay after a failure, and returns when it is protected.
     void protect() throws IOException {
         requirePrimary("protect");
+        // An attempt that began before this call may end with a cause that the operator has removed since.
+        boolean earlierAttempt = runner.sender() != null;
+        awaitAttempt();
+        if (earlierAttempt && !isProtected()) {
+            awaitAttempt();
+        }
+        if (!isProtected()) {
+            throw new QmpException("cannot protect the guest: " + status().cause());
+        }
+    }
+
+    /// Asks for protection without a delay, and waits until it holds, is impossible, or an attempt has ended.
+    private void awaitAttempt() throws IOException {
         long attempts = runner.endedProtections();
         runner.setProtection(true);
         awaitAsPrimary(
@@ -252,9 +265,6 @@ public final class Supervisor implements AutoCloseable {
                 },
                 Long.MAX_VALUE,
                 "the guest's memory to be copied");
-        if (!isProtected()) {
-            throw new QmpException("cannot protect the guest: " + status().cause());
-        }
     }
 
     /// Ends the protection until [#protect], and returns when the guest runs without checkpoints.
