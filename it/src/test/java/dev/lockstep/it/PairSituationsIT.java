@@ -306,7 +306,9 @@ class PairSituationsIT {
 
     private void awaitWrites() {
         int writes = history.size() + 200;
-        await().atMost(TIMEOUT).untilAsserted(() -> assertTrue(history.size() > writes, () -> "the guest's writes wait: " + primary.node + secondary.node));
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> assertTrue(
+                        history.size() > writes, () -> "the guest's writes wait: " + primary.node + secondary.node));
     }
 
     private void verify(Host host) throws IOException {

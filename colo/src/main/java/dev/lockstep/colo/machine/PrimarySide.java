@@ -152,8 +152,10 @@ final class PrimarySide {
         } else {
             // While the arbiter is unreachable, only the peer's return releases the held writes.
             notifyPeer(t);
-            if (t.settings.onPeerLoss() == OnPeerLoss.CONTINUE && t.node.holdsWrites() && t.node.diskFailure.isEmpty()) {
-            goAlone(t, "continuing without the peer", Claim.Terms.UNLESS_TAKEN);
+            if (t.settings.onPeerLoss() == OnPeerLoss.CONTINUE
+                    && t.node.holdsWrites()
+                    && t.node.diskFailure.isEmpty()) {
+                goAlone(t, "continuing without the peer", Claim.Terms.UNLESS_TAKEN);
             }
         }
     }

@@ -1,12 +1,12 @@
 package dev.lockstep.colo.machine;
 
-import java.util.List;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.BitSet;
+import java.util.List;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
@@ -80,7 +80,8 @@ class JoiningTest {
     void a_primary_that_cannot_reach_the_arbiter_keeps_looking_for_its_peer() {
         DurableRecord paired = new DurableRecord(Standing.PAIRED, Identity.first(PEER_ID), true, true);
         StoredState stored = new StoredState(Optional.of(paired), DiskIdentity.SAME, Optional.empty());
-        ReplicaState node = new ReplicaState(TestSettings.arbitrated(), PEER_ID, Role.PRIMARY, State.DEGRADED, stored, 0);
+        ReplicaState node =
+                new ReplicaState(TestSettings.arbitrated(), PEER_ID, Role.PRIMARY, State.DEGRADED, stored, 0);
         Step step = next(new Step(node, List.of()), new Event.Clock());
         step = next(step, new Event.Unreachable(step.node().operation.ticket(), "connection refused"));
 

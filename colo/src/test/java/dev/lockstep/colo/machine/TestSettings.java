@@ -28,7 +28,8 @@ public final class TestSettings {
                 1,
                 Timing.HEARTBEAT_TIMEOUT_NANOS,
                 buffers,
-                Checkpoints.WHEN_ASKED, arbitrated,
+                Checkpoints.WHEN_ASKED,
+                arbitrated,
                 false);
     }
 }
