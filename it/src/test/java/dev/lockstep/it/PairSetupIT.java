@@ -86,10 +86,10 @@ class PairSetupIT {
                     .expectSuccess()
                     .output();
             assertTrue(steps.contains("lockstep vm --config " + directory + "/vm1.pair -- qemu"), steps);
-            assertTrue(steps.contains("lockstep vm failover vm1\n"), steps);
+            assertTrue(steps.contains("lockstep vm promote vm1\n"), steps);
             try (Lockstep _ = startVm(network, "vm1.pair", "a.sock");
                     Lockstep _ = startVm(network, "vm1.peer/vm1.pair", "b.sock")) {
-                run(network, "vm failover vm1").expectSuccess();
+                run(network, "vm promote vm1").expectSuccess();
                 String status =
                         run(network, "vm status --wait vm1").expectSuccess().output();
                 assertTrue(status.startsWith("vm1: primary, protected"), status);

@@ -344,7 +344,7 @@ final class InitCommand implements Callable<Integer> {
                 first,
                 first + 1,
                 first + 2,
-                vm ? "vm failover" : "colo promote",
+                vm ? "vm promote" : "colo promote",
                 vm && isService() ? serviceOfVm() : "");
 
         if (isService()) {

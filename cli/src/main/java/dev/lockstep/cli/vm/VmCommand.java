@@ -30,7 +30,7 @@ import picocli.CommandLine.Model.OptionSpec;
             "",
             "Examples:",
             "  lockstep vm --config /etc/lockstep/vm1.pair -- qemu-system-x86_64 -m 2G   on both hosts",
-            "  lockstep vm failover vm1     once, on the host whose disks have the data",
+            "  lockstep vm promote vm1      once, on the host whose disks have the data",
             "  lockstep vm status vm1       show whether the guest is protected",
             "  lockstep vm switchover vm1   move the guest to the other host",
             "  lockstep demo vm             demonstrate a failover on this host"

@@ -13,6 +13,7 @@ import picocli.CommandLine.Option;
 /// `lockstep vm failover`.
 @Command(
         name = "failover",
+        aliases = "promote",
         description = {
             "Run the guest on this host in place of a lost primary.",
             "",
@@ -20,7 +21,7 @@ import picocli.CommandLine.Option;
                     + " continues from its last checkpoint. If there is no standby guest, the guest boots from the disks, which"
                     + " have every write that was replicated. To move the guest off a working primary, use `lockstep vm switchover`.",
             "",
-            "For a new pair, run it once to make this host the first primary. This overwrites the other host's disks."
+            "For a new pair, run `vm promote` once to make this host the first primary. This overwrites the other host's disks."
         },
         footer = {"", "Example:", "  lockstep vm failover vm1"})
 final class VmFailoverCommand implements Callable<Integer> {

@@ -29,7 +29,7 @@ import picocli.CommandLine.Spec;
             "",
             "Run this command on both hosts, with the local and peer addresses swapped; the word run may be omitted."
                     + " The guest boots on the primary, and is protected once the disks are in sync. For a new pair, run"
-                    + " `lockstep vm failover` once on the host whose disks have the data.",
+                    + " `lockstep vm promote` once on the host whose disks have the data.",
             "",
             "It needs QEMU 11.1 or later for x86 on both hosts. Each disk becomes a block node with the name of its"
                     + " export, and a virtio disk unless one of your devices has drive=NAME or the machine has pflash1=NAME. The buffers are in memory"

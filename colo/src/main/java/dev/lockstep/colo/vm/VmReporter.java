@@ -184,7 +184,7 @@ final class VmReporter {
 
     private static String withoutPrimary(ReplicaState node) {
         if (node.record().isEmpty()) {
-            return "the pair is new; run `lockstep vm failover` on the host whose disks have the data";
+            return "the pair is new; run `lockstep vm promote` on the host whose disks have the data";
         }
         return node.standby() == Standby.READY && !node.settings().arbitrated()
                 ? "the primary is not connected; if its host is switched off, run `lockstep vm failover`"
