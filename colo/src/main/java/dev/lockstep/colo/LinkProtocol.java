@@ -38,7 +38,7 @@ import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// Carries the state machine's [Message]s: each request is a command of the peer's monitor, and each
-/// reply is its return value. `docs/qmp.md` lists the commands.
+/// reply is its return value.
 ///
 /// Released nodes reject unknown arguments and ignore unknown members of a reply, so the protocol grows by
 /// new commands and new members of replies. A refusal ends with its code in square brackets.

@@ -114,7 +114,7 @@ record PairCommands(Supplier<Side> side) {
                         _ -> Json.object().put("epoch", side.get().checkpoint())),
                 new Command<>(
                         "colo-failover",
-                        "Promotes a secondary and returns how many bytes of the primary's writes were dropped.",
+                        "Promotes a secondary and returns how many bytes of the primary's writes were dropped. The reply has `to` only if the command had none.",
                         Failover.class,
                         this::failover),
                 Command.action(

@@ -18,6 +18,8 @@ import org.jspecify.annotations.Nullable;
 /// A snapshot of a node's status, as `colo status --json` prints it.
 ///
 /// @param name the pair's name
+/// @param role `primary` or `secondary`
+/// @param state the replication state, such as `running`
 /// @param epoch increases with each checkpoint, and is equal on both nodes afterwards
 /// @param generation the ID of the disk's write history, in hexadecimal; null before the first join
 /// @param inSync whether both disks hold the same writes, apart from those in flight; in the state `waiting`,
@@ -60,6 +62,8 @@ public record Status(
         @Nullable Health health) {
     /// The state of a node's disk, connection, arbiter and clients.
     ///
+    /// @param mode `sync`, `checkpoint` or `colo`
+    /// @param disk the disk state, such as `up-to-date`
     /// @param connection `connected`, `disconnected` or `split-brain`
     /// @param arbiter `available` or `unavailable`; null if there is none
     /// @param outOfSyncBytes how much the next or the running resync has to copy; null on a secondary

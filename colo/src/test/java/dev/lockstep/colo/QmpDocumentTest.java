@@ -1,7 +1,11 @@
 package dev.lockstep.colo;
 
+import static java.util.stream.Collectors.joining;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.vm.Supervisor;
 import dev.lockstep.colo.vm.VmCommands;
 import dev.lockstep.control.Daemon;
@@ -17,14 +21,18 @@ import dev.lockstep.repagent.agent.AgentMonitor;
 import dev.lockstep.repagent.agent.AgentOptions;
 import dev.lockstep.repagent.hub.Hub;
 import dev.lockstep.repagent.hub.HubOptions;
-import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
+import java.util.Comparator;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -34,43 +42,44 @@ class QmpDocumentTest {
     private static final Path DOCUMENT =
             Path.of("..", "docs", "qmp.md").toAbsolutePath().normalize();
 
-    @Test
-    void the_document_agrees_with_the_commands(@TempDir Path directory) throws IOException {
-        StringBuilder document = new StringBuilder("""
-            # QMP commands
+    /// The fewest arguments that are described by a reference to an earlier command.
+    private static final int SHARED_ARGUMENTS_MIN = 3;
 
-            This page lists the monitor commands of the [daemon](#daemon), a [pair's node](#pair), a [virtual machine](#virtual-machine), the [hub](#hub) and the
-            [agent](#agent). `QmpDocumentTest` generates it from their declarations. A type in brackets is a list.
-            """);
+    private final StringBuilder document = new StringBuilder("""
+        # QMP commands
+
+        This page lists the monitor commands of the [daemon](#daemon), a [pair's node](#pair), a [virtual machine](#virtual-machine), the [hub](#hub) and the
+        [agent](#agent). `QmpDocumentTest` generates it from their declarations and their replies. [monitoring.md](monitoring.md#events) lists the events.
+
+        A type in brackets is a list. A command succeeds with `{"return": REPLY}`, or fails with `{"error": {"class": ..., "desc": ...}}`. One of Lockstep's own commands
+        returns `{}` unless its reply is described. Later releases may add members to a reply.
+        """);
+
+    @Test
+    void the_document_agrees_with_the_commands(@TempDir Path directory) throws Exception {
         try (QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system())) {
             List<CommandType> common = monitor.commands();
             try (Daemon _ = new Daemon(monitor)) {
-                section(
-                        "Daemon",
-                        "These commands have QEMU's names, types and defaults. [daemon.md](daemon.md) shows how to use them.",
-                        monitor.commands(),
-                        document);
+                Map<String, String> replies =
+                        QmpReplies.ofDaemon(monitor, directory.resolve("nbd").toString());
+                section("Daemon", """
+                        These commands have QEMU's names, types and defaults. Unless a reply is described here, it is the one in the
+                        [QEMU Storage Daemon QMP Reference Manual](https://www.qemu.org/docs/master/interop/qemu-storage-daemon-qmp-ref.html), or for
+                        commands that only the emulator has, in the [QEMU QMP Reference Manual](https://www.qemu.org/docs/master/interop/qemu-qmp-ref.html).
+                        [daemon.md](daemon.md) shows how to use them.\
+                        """, monitor.commands(), name -> replies.getOrDefault(name, ""));
             }
             section(
                     "Pair",
                     "A node of a [pair](replication.md) has these commands in addition to the daemon's.",
                     pairCommands(),
-                    document);
+                    QmpReplies.ofPair()::get);
             section(
                     "Virtual machine",
                     "[`lockstep vm`](ft-vm.md) has these commands in addition to those of a pair's node.",
                     vmCommands(),
-                    document);
-            section(
-                    "Hub",
-                    "The `lockstep hub` commands use these. See [hub.md](hub.md).",
-                    without(common, hubCommands(directory)),
-                    document);
-            section(
-                    "Agent",
-                    "`lockstep agent --monitor ADDRESS` accepts these commands.",
-                    without(common, agentCommands(directory)),
-                    document);
+                    QmpReplies.ofVm()::get);
+            hubAndAgent(directory, common);
         }
         if (Boolean.getBoolean("lockstep.write")) {
             Files.writeString(DOCUMENT, document);
@@ -94,24 +103,30 @@ class QmpDocumentTest {
         }
     }
 
-    private static List<CommandType> hubCommands(Path directory) throws IOException {
+    private void hubAndAgent(Path directory, List<CommandType> common) throws Exception {
+        Address agents = new Address.Unix(directory.resolve("agents"));
         try (Hub hub = Hub.start(new HubOptions(
-                directory,
-                Duration.ofHours(1),
-                Long.MAX_VALUE,
-                new Address.Unix(directory.resolve("agents")),
-                new Address.Unix(directory.resolve("exports")),
-                new Address.Unix(directory.resolve("monitor")),
-                PairTls.NONE))) {
-            return hub.monitor().commands();
-        }
-    }
-
-    private static List<CommandType> agentCommands(Path directory) {
-        AgentOptions options = AgentOptions.of("vm1", new Address.Unix(directory.resolve("agents")), null, null, false);
-        try (Agent agent = Agent.of(options, InstantSource.system());
-                QmpServer monitor = AgentMonitor.create(agent, Map.of(), () -> {})) {
-            return monitor.commands();
+                        directory.resolve("replicas"),
+                        Duration.ofHours(1),
+                        Long.MAX_VALUE,
+                        agents,
+                        new Address.Unix(directory.resolve("exports")),
+                        new Address.Unix(directory.resolve("monitor")),
+                        PairTls.NONE));
+                Agent agent = Agent.start(AgentOptions.of("vm1", agents, null, null, false), InstantSource.system());
+                BlockDevice disk = agent.protect("V1", new Gate(new MemoryDevice(1 << 20)), directory.resolve("log"));
+                QmpServer monitor = AgentMonitor.create(agent, Map.of("V1", new Gate(disk)), () -> {})) {
+            Map<String, String> replies = QmpReplies.ofHubAndAgent(hub.monitor(), monitor);
+            section(
+                    "Hub",
+                    "The `lockstep hub` commands use these. See [hub.md](hub.md).",
+                    without(common, hub.monitor().commands()),
+                    replies::get);
+            section(
+                    "Agent",
+                    "`lockstep agent --monitor ADDRESS` accepts these commands.",
+                    without(common, monitor.commands()),
+                    replies::get);
         }
     }
 
@@ -119,39 +134,83 @@ class QmpDocumentTest {
         return commands.stream().filter(command -> !common.contains(command)).toList();
     }
 
-    private static void section(String title, String introduction, List<CommandType> commands, StringBuilder document) {
+    /// @param replies returns the description of a command's reply, or null if that command was overlooked
+    private void section(
+            String title, String introduction, List<CommandType> commands, Function<String, @Nullable String> replies) {
         document.append("\n## %s\n\n%s\n".formatted(title, introduction));
-        commands.forEach(command -> describe(command, document));
-    }
-
-    private static void describe(CommandType command, StringBuilder document) {
-        document.append("\n### ").append(command.name()).append('\n');
-        if (!command.summary().isEmpty()) {
-            document.append('\n').append(command.summary()).append('\n');
-        }
-        if (!command.arguments().members().isEmpty()) {
-            document.append("\n| argument | type | |\n|---|---|---|\n");
-            rows(command.arguments(), "", document);
-        }
-    }
-
-    private static void rows(Structure structure, String prefix, StringBuilder document) {
-        for (Parameter member : structure.members()) {
-            String name = prefix + member.name();
-            document.append("| `%s`%s | %s | %s |\n"
-                    .formatted(
-                            name,
-                            member.optional() ? ", optional" : "",
-                            member.type().words().replace("|", " or "),
-                            member.meaning()));
-            if (member.type() instanceof Structure inner) {
-                rows(inner, name + ".", document);
-            } else if (member.type() instanceof ListOf(Structure inner)) {
-                rows(inner, name + ".N.", document);
+        Map<String, String> firstWithReply = new HashMap<>();
+        for (CommandType command : commands) {
+            document.append("\n### ").append(command.name()).append('\n');
+            if (!command.summary().isEmpty()) {
+                document.append('\n').append(command.summary()).append('\n');
+            }
+            arguments(command, commands.subList(0, commands.indexOf(command)));
+            String reply =
+                    Objects.requireNonNull(replies.apply(command.name()), "add to QmpReplies: " + command.name());
+            String first = firstWithReply.putIfAbsent(reply, command.name());
+            if (!reply.isEmpty()) {
+                document.append('\n').append(first == null ? reply : "Reply: as for %s.\n".formatted(link(first)));
             }
         }
-        if (structure.open()) {
-            document.append("| `%s...` | | Further arguments, depending on the driver or type. |\n".formatted(prefix));
+    }
+
+    /// Lists the arguments, apart from those that the most similar earlier command has too.
+    private void arguments(CommandType command, List<CommandType> earlier) {
+        Optional<CommandType> similar = earlier.stream()
+                .max(Comparator.comparingInt(other -> shared(command, other).size()))
+                .filter(other -> shared(command, other).size() >= SHARED_ARGUMENTS_MIN);
+        List<Parameter> shared = similar.map(other -> shared(command, other)).orElse(List.of());
+        String rows = command.arguments().members().stream()
+                .filter(member -> !shared.contains(member))
+                .map(member -> rows(member, ""))
+                .collect(joining());
+        if (!rows.isEmpty()) {
+            document.append("\n| argument | type | |\n|---|---|---|\n")
+                    .append(rows)
+                    .append(furtherArguments(command.arguments(), ""));
         }
+        similar.ifPresent(other -> document.append("\nArguments as for %s: %s.\n"
+                .formatted(
+                        link(other.name()),
+                        shared.stream().map(member -> "`" + member.name() + "`").collect(joining(", ")))));
+    }
+
+    private static List<Parameter> shared(CommandType command, CommandType other) {
+        List<String> rows = other.arguments().members().stream()
+                .map(member -> rows(member, ""))
+                .toList();
+        return command.arguments().members().stream()
+                .filter(member -> rows.contains(rows(member, "")))
+                .toList();
+    }
+
+    private static String link(String command) {
+        return "[`%s`](#%s)".formatted(command, command);
+    }
+
+    private static String rows(Parameter member, String prefix) {
+        String name = prefix + member.name();
+        String row = "| `%s`%s | %s | %s |\n"
+                .formatted(
+                        name,
+                        member.optional() ? ", optional" : "",
+                        member.type().words().replace("|", " or "),
+                        member.meaning());
+        return switch (member.type()) {
+            case Structure inner -> row + rows(inner, name + ".");
+            case ListOf(Structure inner) -> row + rows(inner, name + ".N.");
+            default -> row;
+        };
+    }
+
+    private static String rows(Structure structure, String prefix) {
+        return structure.members().stream().map(member -> rows(member, prefix)).collect(joining())
+                + furtherArguments(structure, prefix);
+    }
+
+    private static String furtherArguments(Structure structure, String prefix) {
+        return structure.open()
+                ? "| `%s...` | | Further arguments, depending on the driver or type. |\n".formatted(prefix)
+                : "";
     }
 }

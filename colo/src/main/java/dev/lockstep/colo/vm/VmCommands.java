@@ -6,6 +6,7 @@ import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
 import java.util.List;
 import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 
 /// The QMP commands that a supervisor adds to the monitor of its node.
 ///
@@ -23,6 +24,16 @@ public record VmCommands(Supplier<Supervisor> supervisor) {
     private record Power(
             @Argument("Whether to boot the guest after a promotion.")
             boolean on) {}
+
+    /// The reply to `vm-stop`.
+    ///
+    /// @param killed whether the guest was killed, because it did not shut down or `force` was given
+    public record Stopped(boolean killed) {}
+
+    /// The reply to `vm-discard-standby`.
+    ///
+    /// @param unsupported why this host cannot run a standby guest; null if it can
+    public record Discarded(@Nullable String unsupported) {}
 
     /// Returns the commands.
     public List<Command<?>> commands() {
@@ -51,9 +62,9 @@ public record VmCommands(Supplier<Supervisor> supervisor) {
                         _ -> supervisor.get().powerOn()),
                 new Command<>(
                         "vm-stop",
-                        "Powers the guest off, and returns when it has ended. `killed` is true if it did not shut down.",
+                        "Powers the guest off, and returns when it has ended.",
                         Stop.class,
-                        given -> Json.object().put("killed", supervisor.get().powerOff(given.force()))),
+                        given -> Json.of(new Stopped(supervisor.get().powerOff(given.force())))),
                 Command.action(
                         "vm-protect",
                         "Protects the guest now, and returns when it is protected.",
@@ -67,10 +78,8 @@ public record VmCommands(Supplier<Supervisor> supervisor) {
                 Command.query(
                         PeerSupervisor.DISCARD,
                         "Between nodes: ends the standby guest.",
-                        _ -> Json.object()
-                                .put(
-                                        PeerSupervisor.UNSUPPORTED,
-                                        supervisor.get().discardStandby().orElse(null))),
+                        _ -> Json.of(
+                                new Discarded(supervisor.get().discardStandby().orElse(null)))),
                 Command.action(
                         PeerSupervisor.POWER,
                         "Between nodes: reports whether the guest is powered on.",

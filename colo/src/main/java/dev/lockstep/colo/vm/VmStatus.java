@@ -5,7 +5,7 @@ import org.jspecify.annotations.Nullable;
 /// The status of a virtual machine on one host, as `vm-status` returns it.
 ///
 /// @param role the role of the pair's node
-/// @param state the label of a [VmState]
+/// @param state the state of the guest, such as `protected`
 /// @param faultTolerant whether the guest would continue on the other host if its own died now
 /// @param cause why it would not
 /// @param origin how the guest came to run on this host: `boot`, or `takeover` with its memory

@@ -87,7 +87,7 @@ public final class StatisticsCommands {
                 Command.query(
                         DiskHealth.COMMAND,
                         "Checks each export: it is healthy if it can be read and its last write and flush"
-                                + " succeeded. QEMU has no such command.",
+                                + " succeeded. One that is not also has `error`. QEMU has no such command.",
                         _ -> health.check(names.exports().entries().stream()
                                 .filter(export -> !export.isEnding())
                                 .map(export -> new DiskHealth.Exported(export.id(), export.edge(), export.statistics()))

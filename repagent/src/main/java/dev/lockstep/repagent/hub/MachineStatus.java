@@ -10,7 +10,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The status of a machine. The component names are the keys of `hub-status` and part of the metric names.
 ///
-/// @param state a [ProtectionState#label]
+/// @param state the state of the machine, such as `protected`
 /// @param sentence the meaning of the state
 /// @param advice the recommended action
 /// @param error why replication is paused, what is damaged, or what the agent cannot read; otherwise null

@@ -8,11 +8,12 @@ import java.util.LongSummaryStatistics;
 /// A summary of a machine's recovery points whose size does not depend on their number. Times are
 /// milliseconds since 1970, by the agent's clock.
 ///
-/// @param fromMs the start of the first bucket, which is the time of the oldest recovery point
+/// @param fromMs the start of the first bucket in milliseconds since 1970, which is the time of the oldest recovery
+/// point
 /// @param toMs the end of the last bucket, which is now or just after
 /// @param bucketMs the length of each bucket, at least one second
 /// @param counts the number of recovery points in each bucket; empty if there are none
-/// @param named the newest [#NAMED_MAX] named recovery points, oldest first
+/// @param named the newest 100 named recovery points, oldest first
 record Timeline(String name, long fromMs, long toMs, long bucketMs, List<Integer> counts, List<Named> named) {
     static final int BUCKETS_MAX = 10_000;
     private static final int NAMED_MAX = 100;

@@ -1,0 +1,118 @@
+package dev.lockstep.colo;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.vm.VmCommands;
+import dev.lockstep.colo.vm.VmStatus;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.repagent.agent.AgentStatus;
+import java.io.IOException;
+import java.lang.reflect.Proxy;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+
+/// Collects the description of each reply for `docs/qmp.md`, by command name. It runs the commands of the daemon, the
+/// pair, the hub and the agent. Those of a virtual machine need QEMU, so it uses the records that they return.
+final class QmpReplies {
+    private final Map<String, String> descriptions = new HashMap<>();
+
+    private QmpReplies() {}
+
+    /// Describes the commands that QEMU lacks. Adds a node and an export to the daemon.
+    static Map<String, String> ofDaemon(QmpServer daemon, String socket) throws IOException, InterruptedException {
+        ObjectNode start = Json.object();
+        start.putObject("addr").put("type", "unix").putObject("data").put("path", socket);
+        daemon.execute("nbd-server-start", start);
+        daemon.execute("blockdev-add", Json.of(Map.of("driver", "null-co", "node-name", "disk")));
+        daemon.execute("block-export-add", Json.of(Map.of("type", "nbd", "id", "e", "node-name", "disk")));
+        QmpReplies replies = new QmpReplies();
+        replies.run(daemon, "query-disk-health", Json.object());
+        replies.descriptions.put(
+                "query-recent-events",
+                "Reply: the most recent events as they were sent, oldest first. QEMU has no such command.\n");
+        return replies.descriptions;
+    }
+
+    /// Runs the pair's commands on a node whose methods return samples.
+    static Map<String, String> ofPair() throws IOException, InterruptedException {
+        Side node = (Side) Proxy.newProxyInstance(
+                Side.class.getClassLoader(),
+                new Class<?>[] {Side.class},
+                (_, method, _) ->
+                        method.getReturnType() == void.class ? null : ReplyTable.sample(method.getGenericReturnType()));
+        Map<String, ObjectNode> arguments = Map.of(
+                "colo-grow", Json.object().put("size", 0),
+                "colo-set-resync-rate", Json.object().put("rate", 0),
+                "colo-verify", Json.object().put("offset", 0),
+                "xen-set-replication", Json.of(Map.of("enable", false, "primary", true)));
+        Map<String, List<Class<?>>> records = Map.of(
+                "colo-status", List.of(Status.class, Status.Health.class),
+                "colo-failover", List.of(Side.FailoverOutcome.class),
+                "colo-last-pause", List.of(Side.Pause.class),
+                "colo-verify", List.of(Side.Verified.class));
+        QmpReplies replies = new QmpReplies();
+        for (Command<?> command : new PairCommands(() -> node).commands()) {
+            String name = command.name();
+            JsonNode reply = command.execute(arguments.getOrDefault(name, Json.object()));
+            replies.descriptions.put(name, ReplyTable.describe(reply, records.getOrDefault(name, List.of())));
+        }
+        return replies.descriptions;
+    }
+
+    static Map<String, String> ofVm() {
+        QmpReplies replies = new QmpReplies();
+        replies.add("vm-status", VmStatus.class);
+        replies.add("vm-failover", VmStatus.class);
+        replies.add("vm-stop", VmCommands.Stopped.class);
+        replies.add("vm-discard-standby", VmCommands.Discarded.class);
+        List.of("vm-switchover", "vm-start", "vm-protect", "vm-unprotect", "vm-set-power")
+                .forEach(name -> replies.descriptions.put(name, ""));
+        return replies.descriptions;
+    }
+
+    /// Takes the machine `vm1`, whose agent has the volume `V1`, through a recovery test, a failover and a failback.
+    static Map<String, String> ofHubAndAgent(QmpServer hub, QmpServer agent) throws Exception {
+        ObjectNode machine = Json.object().put("machine", "vm1");
+        await().pollInterval(Duration.ofMillis(10))
+                .atMost(Duration.ofMinutes(1))
+                .untilAsserted(() -> assertEquals(
+                        "protected",
+                        hub.execute("hub-status", Json.object()).at("/0/state").asText()));
+        QmpReplies replies = new QmpReplies();
+        replies.run(agent, "query-agent", Json.object(), AgentStatus.class);
+        replies.run(agent, "agent-resize", Json.object().put("volume", "V1"));
+        replies.run(hub, "hub-mark", machine.deepCopy().put("name", "named"));
+        replies.run(hub, "hub-points", machine);
+        replies.run(hub, "hub-status", machine, hubRecord("MachineStatus"));
+        replies.run(hub, "hub-timeline", machine, hubRecord("Timeline"));
+        replies.run(hub, "hub-verify-status", machine, hubRecord("Verifier$Report"));
+        replies.run(hub, "hub-verify", machine);
+        replies.run(hub, "hub-test", machine);
+        hub.execute("hub-test", machine.deepCopy().put("end", true));
+        replies.run(hub, "hub-recover", machine);
+        replies.run(hub, "hub-return", machine);
+        replies.run(agent, "quit", Json.object());
+        return replies.descriptions;
+    }
+
+    /// Returns a record that is private to the hub's package.
+    private static Class<?> hubRecord(String name) throws ClassNotFoundException {
+        return Class.forName("dev.lockstep.repagent.hub." + name);
+    }
+
+    private void run(QmpServer monitor, String command, ObjectNode arguments, Class<?>... records)
+            throws IOException, InterruptedException {
+        descriptions.put(command, ReplyTable.describe(monitor.execute(command, arguments), List.of(records)));
+    }
+
+    private void add(String command, Class<? extends Record> reply) {
+        descriptions.put(command, ReplyTable.describe(Json.of((Record) ReplyTable.sample(reply)), List.of(reply)));
+    }
+}

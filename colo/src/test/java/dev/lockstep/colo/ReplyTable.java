@@ -1,0 +1,168 @@
+package dev.lockstep.colo;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.lang.reflect.ParameterizedType;
+import java.lang.reflect.RecordComponent;
+import java.lang.reflect.Type;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Optional;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Describes a QMP reply in Markdown. Names and types come from an actual reply, and meanings from the `@param` tags
+/// of the records that it was made from.
+final class ReplyTable {
+    private record Row(String name, String type, String meaning) {}
+
+    private final List<Row> rows = new ArrayList<>();
+
+    private ReplyTable() {}
+
+    /// Returns the description, or an empty string for the reply `{}`.
+    ///
+    /// @param records the records whose components are members of the reply's objects
+    static String describe(JsonNode reply, List<Class<?>> records) {
+        JsonNode object = reply.isArray() ? reply.required(0) : reply;
+        ReplyTable table = new ReplyTable();
+        table.addMembers("", object, records);
+        if (table.rows.isEmpty()) {
+            return "";
+        }
+        String title = reply.isArray() ? "reply: a list of" : "reply";
+        if (table.rows.stream().allMatch(row -> row.meaning.isEmpty())) {
+            List<String> members = table.rows.stream()
+                    .map(row -> "`%s` (%s)".formatted(row.name, row.type))
+                    .toList();
+            return "Reply: %s%s.\n".formatted(reply.isArray() ? "a list of " : "", String.join(", ", members));
+        }
+        StringBuilder text = new StringBuilder("| %s | type | |\n|---|---|---|\n".formatted(title));
+        table.rows.forEach(row -> text.append("| `%s` | %s | %s |\n".formatted(row.name, row.type, row.meaning)));
+        return text.toString();
+    }
+
+    /// Returns a value of the type in which nothing is null and every list has one element.
+    static Object sample(Type type) {
+        if (type instanceof ParameterizedType list) {
+            return List.of(sample(list.getActualTypeArguments()[0]));
+        }
+        Class<?> plain = (Class<?>) type;
+        if (plain.isEnum()) {
+            return plain.getEnumConstants()[0];
+        }
+        return plain.isRecord()
+                ? sampleRecord(plain)
+                : switch (plain.getSimpleName()) {
+                    case "String" -> "";
+                    case "boolean", "Boolean" -> false;
+                    case "int", "Integer" -> 0;
+                    case "long", "Long" -> 0L;
+                    case "double" -> 0.0;
+                    default -> throw new AssertionError("no sample of " + type);
+                };
+    }
+
+    private static Object sampleRecord(Class<?> record) {
+        List<RecordComponent> components = List.of(record.getRecordComponents());
+        try {
+            var constructor = record.getDeclaredConstructor(
+                    components.stream().map(RecordComponent::getType).toArray(Class<?>[]::new));
+            constructor.setAccessible(true);
+            return constructor.newInstance(components.stream()
+                    .map(component -> sample(component.getGenericType()))
+                    .toArray());
+        } catch (ReflectiveOperationException e) {
+            throw new LinkageError(record.getName(), e);
+        }
+    }
+
+    private void addMembers(String prefix, JsonNode object, List<Class<?>> records) {
+        for (Map.Entry<String, JsonNode> member : object.properties()) {
+            Optional<RecordComponent> component = component(member.getKey(), records);
+            JsonNode value = member.getValue();
+            if (value.isNull() || (value.isArray() && value.isEmpty())) {
+                Type type = component
+                        .orElseThrow(() -> new AssertionError("unknown type of " + member.getKey()))
+                        .getGenericType();
+                value = Json.of(Map.of("value", sample(type))).required("value");
+            }
+            boolean nullable = component
+                    .filter(it -> it.getAnnotatedType().isAnnotationPresent(Nullable.class))
+                    .isPresent();
+            String name = prefix + member.getKey();
+            rows.add(new Row(
+                    name,
+                    type(value) + (nullable ? " or null" : ""),
+                    component.map(ReplyTable::meaning).orElse("")));
+            addMembers(
+                    name + (value.isArray() ? ".N." : "."),
+                    value.isArray() ? value.required(0) : value,
+                    component.stream().<Class<?>>map(ReplyTable::elementType).toList());
+        }
+    }
+
+    /// Finds the component of a member. `waiting-bytes` matches `waitingBytes`, and `behind-ms` matches `behindMillis`.
+    private static Optional<RecordComponent> component(String key, List<Class<?>> records) {
+        String name = key.replace("-ms", "Millis").replace("-", "");
+        return records.stream()
+                .filter(Class::isRecord)
+                .flatMap(record -> Arrays.stream(record.getRecordComponents()))
+                .filter(component -> component.getName().equalsIgnoreCase(name))
+                .findFirst();
+    }
+
+    private static Class<?> elementType(RecordComponent component) {
+        return component.getGenericType() instanceof ParameterizedType list
+                ? (Class<?>) list.getActualTypeArguments()[0]
+                : component.getType();
+    }
+
+    private static String type(JsonNode value) {
+        return switch (value.getNodeType()) {
+            case ARRAY -> "[" + type(value.required(0)) + "]";
+            case OBJECT -> "object";
+            case BOOLEAN -> "bool";
+            case NUMBER -> value.isIntegralNumber() ? "int" : "number";
+            case STRING -> "str";
+            default -> throw new AssertionError("unexpected value " + value);
+        };
+    }
+
+    /// Returns the text of the component's `@param` tag as a sentence, or an empty string if it has none.
+    private static String meaning(RecordComponent component) {
+        Class<?> record = component.getDeclaringRecord();
+        String source = source(record.getNestHost());
+        String comment = source.substring(0, source.indexOf("record " + record.getSimpleName() + "("));
+        comment = comment.substring(comment.lastIndexOf("\n\n"));
+        Matcher tag = Pattern.compile("@param " + component.getName() + " (.*(\n */// {2,}.*)*)")
+                .matcher(comment);
+        if (!tag.find()) {
+            return "";
+        }
+        String text = tag.group(1).replaceAll("\n */// +", " ");
+        return text.substring(0, 1).toUpperCase(Locale.ROOT) + text.substring(1) + ".";
+    }
+
+    private static String source(Class<?> type) {
+        String file = "src/main/java/" + type.getName().replace('.', '/') + ".java";
+        try {
+            return Files.readString(Stream.of("colo", "repagent")
+                    .map(module -> Path.of("..", module, file))
+                    .filter(Files::exists)
+                    .findFirst()
+                    .orElseThrow());
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
+    }
+}
