@@ -11,7 +11,7 @@ import java.util.List;
 /// One cell of a table in `docs/design/stored-states.md`: a stored state, a command and the expected result.
 record Cell(String row, int number, String column, String outcome) {
     private static final Path DOCUMENT = Path.of("..", "docs", "design", "stored-states.md");
-    private static final String REFUSED = "refused: ";
+    private static final String REFUSED = "refused (";
 
     /// Returns every cell of the table under a heading.
     static List<Cell> under(String heading) {
@@ -59,7 +59,12 @@ record Cell(String row, int number, String column, String outcome) {
 
     /// Returns the reason for the expected rejection.
     String reason() {
-        return outcome.substring(REFUSED.length());
+        String label = outcome.substring(REFUSED.length(), outcome.length() - 1) + ". ";
+        return section("Reasons for a refusal").stream()
+                .filter(line -> line.startsWith(label))
+                .findFirst()
+                .orElseThrow()
+                .substring(label.length());
     }
 
     @Override

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -20,6 +21,9 @@ class StatesDocumentTest {
     private static final Nonce OTHER = new Nonce(3, 3);
     private static final Settings SETTINGS = TestSettings.fixedRole(Settings.Buffers.VOLATILE);
 
+    /// The reasons for a refusal in the order of their first use. The tables refer to them by number.
+    private final List<String> reasons = new ArrayList<>();
+
     @Test
     void the_document_agrees_with_the_code() throws IOException {
         String document = String.join(
@@ -29,6 +33,7 @@ class StatesDocumentTest {
                 joins(SyncMode.UNSPECIFIED),
                 joins(SyncMode.FULL),
                 failovers(),
+                reasons(),
                 states());
         if (Boolean.getBoolean("lockstep.write")) {
             Files.createDirectories(DOCUMENT.getParent());
@@ -41,7 +46,7 @@ class StatesDocumentTest {
         return """
             # Stored states and their outcomes
 
-            These tables show what `colo primary`, `colo secondary` and `colo failover` do for each state that a state file can hold.
+            These tables show what `colo primary`, `colo secondary` and `colo failover` do for each state that a state file can hold. A number refers to a [reason](#reasons-for-a-refusal).
             [What a node does when it starts](../replication-states.md) covers `colo node`, and [Replication concepts](../replication-concepts.md) explains the terms.
 
             | term | meaning |
@@ -55,7 +60,7 @@ class StatesDocumentTest {
             """;
     }
 
-    private static String starts() {
+    private String starts() {
         StringBuilder table = new StringBuilder("## Starting\n\n");
         table.append("| stored | `colo secondary` | with `--force` | `colo primary` |");
         table.append(" with `--force` |\n|---|---|---|---|---|");
@@ -72,7 +77,7 @@ class StatesDocumentTest {
         return table.toString();
     }
 
-    private static String cell(StartDecision decision) {
+    private String cell(StartDecision decision) {
         return switch (decision) {
             case StartDecision.Join(boolean alone) ->
                 alone
@@ -80,11 +85,11 @@ class StatesDocumentTest {
                         : "connects to the secondary; if it is unreachable, exits";
             case StartDecision.Follow(State state) -> "`" + state.label() + "`, waits for a primary";
             case StartDecision.ServeOn(State state) -> "continues as the primary, `" + state.label() + "`";
-            case StartDecision.Refuse(String reason) -> "refused: " + first(reason);
+            case StartDecision.Refuse(String reason) -> refused(reason);
         };
     }
 
-    private static String joins(SyncMode sync) {
+    private String joins(SyncMode sync) {
         StringBuilder table = new StringBuilder();
         table.append(
                 sync == SyncMode.FULL
@@ -118,16 +123,16 @@ class StatesDocumentTest {
         return table.toString();
     }
 
-    private static String cell(JoinDecision decision) {
+    private String cell(JoinDecision decision) {
         return switch (decision) {
             case JoinDecision.Resume resume -> "**resumes without a resync**";
             case JoinDecision.Trust trust -> "resumes";
             case JoinDecision.FullSync full -> "resynchronises";
-            case JoinDecision.Refuse refuse -> "refused: " + first(refuse.reason());
+            case JoinDecision.Refuse refuse -> refused(refuse.reason());
         };
     }
 
-    private static String failovers() {
+    private String failovers() {
         StringBuilder table = new StringBuilder("## Failing over a secondary after its restart\n\n");
         table.append("| stored | `--to checkpoint` | `--to latest` | `--to checkpoint --force` |");
         table.append(" `--to latest --force` |\n|---|---|---|---|---|");
@@ -150,7 +155,7 @@ class StatesDocumentTest {
                 for (FailoverTo to : FailoverTo.values()) {
                     table.append(" | ")
                             .append(Promotion.refusal(node, new Order.Failover(to, force))
-                                    .map(it -> "refused: " + first(it))
+                                    .map(this::refused)
                                     .orElse("promotes the node"));
                 }
             }
@@ -159,9 +164,20 @@ class StatesDocumentTest {
         return table.toString();
     }
 
-    private static String first(String sentence) {
-        int end = sentence.indexOf(';');
-        return end < 0 ? sentence : sentence.substring(0, end);
+    /// Returns the cell for a refusal, and records its reason without the remedy.
+    private String refused(String message) {
+        int end = message.indexOf(';');
+        String reason = end < 0 ? message : message.substring(0, end);
+        if (!reasons.contains(reason)) {
+            reasons.add(reason);
+        }
+        return "refused (%d)".formatted(reasons.indexOf(reason) + 1);
+    }
+
+    private String reasons() {
+        StringBuilder list = new StringBuilder("## Reasons for a refusal\n");
+        reasons.forEach(reason -> list.append("\n%d. %s".formatted(reasons.indexOf(reason) + 1, reason)));
+        return list.toString();
     }
 
     private static String states() {
