@@ -164,7 +164,10 @@ class QmpDocumentTest {
                 .filter(member -> !shared.contains(member))
                 .map(member -> rows(member, ""))
                 .collect(joining());
-        if (!rows.isEmpty()) {
+        if (rows.lines().count() == 1 && similar.isEmpty() && !command.arguments().open()) {
+            Parameter only = command.arguments().members().getFirst();
+            document.append("\nArgument `%s` (%s%s): %s\n".formatted(only.name(), type(only), only.optional() ? ", optional" : "", only.meaning()).replace(": \n", ".\n"));
+        } else if (!rows.isEmpty()) {
             document.append("\n| argument | type | |\n|---|---|---|\n")
                     .append(rows)
                     .append(furtherArguments(command.arguments(), ""));
@@ -184,6 +187,10 @@ class QmpDocumentTest {
                 .toList();
     }
 
+    private static String type(Parameter member) {
+        return member.type().words().replace("|", " or ");
+    }
+
     private static String link(String command) {
         return "[`%s`](#%s)".formatted(command, command);
     }
@@ -194,7 +201,7 @@ class QmpDocumentTest {
                 .formatted(
                         name,
                         member.optional() ? ", optional" : "",
-                        member.type().words().replace("|", " or "),
+                        type(member),
                         member.meaning());
         return switch (member.type()) {
             case Structure inner -> row + rows(inner, name + ".");
