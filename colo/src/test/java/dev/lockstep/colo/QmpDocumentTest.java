@@ -164,9 +164,13 @@ class QmpDocumentTest {
                 .filter(member -> !shared.contains(member))
                 .map(member -> rows(member, ""))
                 .collect(joining());
-        if (rows.lines().count() == 1 && similar.isEmpty() && !command.arguments().open()) {
+        if (rows.lines().count() == 1
+                && similar.isEmpty()
+                && !command.arguments().open()) {
             Parameter only = command.arguments().members().getFirst();
-            document.append("\nArgument `%s` (%s%s): %s\n".formatted(only.name(), type(only), only.optional() ? ", optional" : "", only.meaning()).replace(": \n", ".\n"));
+            document.append("\nArgument `%s` (%s%s): %s\n"
+                    .formatted(only.name(), type(only), only.optional() ? ", optional" : "", only.meaning())
+                    .replace(": \n", ".\n"));
         } else if (!rows.isEmpty()) {
             document.append("\n| argument | type | |\n|---|---|---|\n")
                     .append(rows)
@@ -198,11 +202,7 @@ class QmpDocumentTest {
     private static String rows(Parameter member, String prefix) {
         String name = prefix + member.name();
         String row = "| `%s`%s | %s | %s |\n"
-                .formatted(
-                        name,
-                        member.optional() ? ", optional" : "",
-                        type(member),
-                        member.meaning());
+                .formatted(name, member.optional() ? ", optional" : "", type(member), member.meaning());
         return switch (member.type()) {
             case Structure inner -> row + rows(inner, name + ".");
             case ListOf(Structure inner) -> row + rows(inner, name + ".N.");
