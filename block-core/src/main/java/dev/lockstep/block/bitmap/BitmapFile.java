@@ -3,7 +3,7 @@ package dev.lockstep.block.bitmap;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.DirectorySync;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;

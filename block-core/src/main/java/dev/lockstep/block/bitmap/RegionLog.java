@@ -2,389 +2,97 @@ package dev.lockstep.block.bitmap;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.Flusher;
-import dev.lockstep.block.file.PageCache;
-import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.intent.WriteIntentFile;
 import java.io.Closeable;
-import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
-import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.BitSet;
 import java.util.UUID;
-import java.util.stream.IntStream;
-import java.util.zip.CRC32C;
-import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// The file of a write-intent bitmap: a durable record of the regions in which a disk may differ from its replica.
-/// Only these need to be resynchronised after a crash.
 ///
-/// A region is marked before the first write to it reaches the disk, which costs that write a sync. The caller
-/// clears the mark once the replica has caught up. A clear that is lost only causes an extra comparison.
-///
-/// The marks are relative to one generation of the replica ([#baseline]). Any other replica may differ everywhere.
-///
-/// **Format** (little-endian). The 4 KiB header holds "LSREGION", the version, the disk size, the baseline (16
-/// bytes), a CRC-32C of the other fields, and the start offsets of further disks if several are concatenated. Each
-/// following 512-byte sector holds the bits of 4032 regions, lowest first, and 8 bytes with a CRC-32C of those bits
-/// and the sector's index. If a sector's checksum fails, after a torn write or damage, all its regions count as
-/// marked. Version 1 had no sector checksums and is converted on opening.
+/// @deprecated the pair and the agent manage this file themselves
+@Deprecated
 public final class RegionLog implements Closeable {
     /// The size of a region.
-    public static final int REGION_BYTES = 4 << 20;
+    public static final int REGION_BYTES = WriteIntentFile.REGION_BYTES;
 
     /// The baseline of a log that refers to no replica.
-    public static final UUID NOTHING = new UUID(0, 0);
+    public static final UUID NOTHING = WriteIntentFile.NOTHING;
 
-    private static final long MAGIC = 0x4e4f_4947_4552_534cL;
-    private static final long VERSION = 2;
-    private static final long VERSION_WITHOUT_CHECKSUMS = 1;
-    private static final int PAGE_BYTES = 4096;
-    private static final int SECTOR_BYTES = 512;
-    private static final int SECTOR_BITS = (SECTOR_BYTES - Long.BYTES) * Byte.SIZE;
-    private static final int PAGE_BITS = PAGE_BYTES / SECTOR_BYTES * SECTOR_BITS;
-    private static final int CHECKED_BYTES = 5 * Long.BYTES;
-    private static final int SIZE_AT = 2 * Long.BYTES;
-    private static final int STARTS_AT = CHECKED_BYTES + Long.BYTES;
+    private final WriteIntentFile file;
 
-    private static final Logger LOG = LoggerFactory.getLogger(RegionLog.class);
-
-    private final Gate file;
-    private final long diskBytes;
-    private final long[] starts;
-
-    /// The marks in memory, which the file is to receive.
-    private final ClusterBitmap marked;
-
-    /// The regions whose marks are on stable storage.
-    private final ClusterBitmap durable;
-
-    /// The regions written since the last call of [#rests] for them.
-    private final ClusterBitmap written;
-
-    /// The pages that must be written. Set after the marks in them change.
-    private final ClusterBitmap changed;
-
-    private final Flusher flusher = Flusher.retrying(this::store);
-    private volatile UUID baseline = NOTHING;
-
-    private RegionLog(BlockDevice file, long diskBytes, long[] starts) {
-        this.starts = starts.clone();
-        this.file = new Gate(file);
-        this.diskBytes = diskBytes;
-
-        long regions = Math.ceilDiv(diskBytes, (long) REGION_BYTES);
-        marked = new ClusterBitmap(regions);
-        durable = new ClusterBitmap(regions);
-        written = new ClusterBitmap(regions);
-        changed = new ClusterBitmap(Math.ceilDiv(regions, (long) PAGE_BITS));
+    private RegionLog(WriteIntentFile file) {
+        this.file = file;
     }
 
-    /// Opens a disk's log, or creates one with all regions marked. If the disk has grown, the new part is marked.
+    /// Opens a disk's log, or creates one with all regions marked.
     ///
     /// @param starts the offsets of the second and later disks, if several are concatenated
-    /// @throws BlockException also if the file is not a write-intent bitmap
     public static RegionLog open(Path path, long diskBytes, long... starts) throws BlockException {
-        PageCache.evict(path);
-        FileOptions options = FileOptions.of(path);
-        FileDevice file = Files.exists(path) ? FileDevice.open(options) : FileDevice.create(options, 0);
-        boolean opened = false;
-        try {
-            ByteBuffer _ = readHeader(file);
-            if (file.size() < fileBytes(diskBytes)) {
-                file.resize(fileBytes(diskBytes));
-            }
-            RegionLog log = open(file, diskBytes, starts);
-            opened = true;
-            return log;
-        } finally {
-            if (!opened) {
-                file.close();
-            }
-        }
+        return new RegionLog(WriteIntentFile.open(path, diskBytes, starts));
     }
 
-    /// Opens a log on a device of at least [#fileBytes], and takes ownership of the device.
+    /// Opens a log on a device, and takes ownership of the device.
     public static RegionLog open(BlockDevice file, long diskBytes, long... starts) throws BlockException {
-        ByteBuffer header = readHeader(file);
-        RegionLog log = new RegionLog(file, diskBytes, starts);
-        log.baseline = log.baseline(header);
-        if (log.baseline.equals(NOTHING)) {
-            log.rebase(NOTHING);
-            return log;
-        }
-        UUID copy = log.baseline;
-        long regions = Math.ceilDiv(header.getLong(SIZE_AT), (long) REGION_BYTES);
-        boolean converts = header.getLong(Long.BYTES) == VERSION_WITHOUT_CHECKSUMS;
-        log.load(regions, !converts);
-        if (converts) {
-            // A crash while the pages change their layout leaves a log without a baseline.
-            log.disown();
-        }
-        if (converts || header.getLong(SIZE_AT) < diskBytes) {
-            log.grow(log.bounds(header));
-            log.name(copy);
-        }
-        return log;
+        return new RegionLog(WriteIntentFile.open(file, diskBytes, starts));
     }
 
-    /// Marks the ranges that disks have gained and the new positions of marked regions. The old marks stay, so this
-    /// can be repeated after a crash.
-    private void grow(long[] before) throws BlockException {
-        long[] now = bounds(header(baseline));
-        for (int disk = starts.length; disk >= 0; disk--) {
-            long moved = now[disk] - before[disk];
-            long end = before[disk + 1];
-            for (long region = Math.ceilDiv(end, REGION_BYTES) - 1; region >= before[disk] / REGION_BYTES; region--) {
-                if (durable.get(region)) {
-                    note(
-                            Math.max(before[disk], region * REGION_BYTES) + moved,
-                            Math.min(end, (region + 1) * REGION_BYTES) + moved);
-                }
-            }
-            note(end + moved, now[disk + 1]);
-        }
-        changed.set(0, changed.size());
-        flush();
-        durable.setAll(marked);
-    }
-
-    private void note(long offset, long end) {
-        if (offset < end) {
-            marked.set(offset / REGION_BYTES, Math.ceilDiv(end, REGION_BYTES));
-        }
-    }
-
-    /// The start offset of each disk in a header, followed by the end of the last.
-    private long[] bounds(ByteBuffer header) {
-        long[] bounds = new long[starts.length + 2];
-        for (int disk = 0; disk < starts.length; disk++) {
-            bounds[disk + 1] = header.getLong(STARTS_AT + disk * Long.BYTES);
-        }
-        bounds[starts.length + 1] = header.getLong(SIZE_AT);
-        return bounds;
-    }
-
-    /// Reads the header and checks its magic. A new file yields zeroes.
-    private static ByteBuffer readHeader(BlockDevice file) throws BlockException {
-        ByteBuffer header = page();
-        file.read(0, header.limit((int) Math.min(PAGE_BYTES, file.size())));
-        boolean isNew = Zeroes.fill(header.clear());
-        if (header.getLong() != MAGIC && !isNew) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    "%s is not a write-intent bitmap: choose another path for it".formatted(file.description()));
-        }
-        return header;
-    }
-
-    /// The file size for a disk of this size.
-    static long fileBytes(long diskBytes) {
-        long regions = Math.ceilDiv(diskBytes, (long) REGION_BYTES);
-        return PAGE_BYTES + Math.ceilDiv(regions, (long) PAGE_BITS) * PAGE_BYTES;
-    }
-
-    /// The generation of the replica to which the marks refer.
+    /// Returns the generation of the replica to which the marks refer.
     public UUID baseline() {
-        return baseline;
+        return file.baseline();
     }
 
-    /// Marks all regions and switches to another generation. No thread may clear a mark meanwhile.
+    /// Marks all regions and switches to another generation.
     public void rebase(UUID copy) throws BlockException {
-        mark(0, diskBytes);
-        name(copy);
+        file.rebase(copy);
     }
 
-    /// Sets the baseline and keeps the marks.
-    void name(UUID copy) throws BlockException {
-        file.write(0, header(copy), WriteFlag.NONE);
-        file.flush();
-        baseline = copy;
-    }
-
-    /// Drops the baseline, because there were writes that could not be marked.
+    /// Drops the baseline.
     public void disown() throws BlockException {
-        name(NOTHING);
+        file.disown();
     }
 
-    /// Clears all marks and sets the baseline: the disk equals that replica. No write may be in progress.
+    /// Clears all marks and sets the baseline.
     public void settle(UUID copy) throws BlockException {
-        for (long region = nextMarked(0); region < regions(); region = nextMarked(region + 1)) {
-            clear(region);
-        }
-        flush();
-        name(copy);
+        file.settle(copy);
     }
 
-    /// The number of regions.
+    /// Returns the number of regions.
     public long regions() {
-        return marked.size();
+        return file.regions();
     }
 
-    /// The first marked region at or after `from`, or [#regions] if there is none.
+    /// Returns the first marked region at or after `from`, or [#regions] if there is none.
     public long nextMarked(long from) {
-        return marked.nextSet(from);
+        return file.nextMarked(from);
     }
 
     /// Marks a range that is about to be written, if that needs no I/O.
     public boolean markNow(long offset, long length) {
-        long from = offset / REGION_BYTES;
-        long to = Math.ceilDiv(offset + length, (long) REGION_BYTES);
-        if (!durable.allSet(from, to)) {
-            return false;
-        }
-        written.set(from, to);
-        return true;
+        return file.markNow(offset, length);
     }
 
-    /// Durably marks a range that is about to be written. Concurrent callers share a sync.
+    /// Durably marks a range that is about to be written.
     public void mark(long offset, long length) throws BlockException {
-        if (length == 0 || markNow(offset, length)) {
-            return;
-        }
-        long from = offset / REGION_BYTES;
-        long to = Math.ceilDiv(offset + length, (long) REGION_BYTES);
-        written.set(from, to);
-        do {
-            marked.set(from, to);
-            changed.set(from / PAGE_BITS, (to - 1) / PAGE_BITS + 1);
-            flusher.flush();
-            durable.set(from, to);
-            // A region that is marked ahead of its writers may have been cleared meanwhile.
-        } while (!marked.allSet(from, to));
+        file.mark(offset, length);
     }
 
     /// Whether a region has not been written since the previous call for it.
     public boolean rests(long region) {
-        return !written.clear(region);
+        return file.isIdle(region);
     }
 
-    /// Clears the mark of a region that is in sync. No write to it may be in progress. The next sync stores the
-    /// change.
+    /// Clears the mark of a region that is in sync.
     public void clear(long region) {
-        // The order matters: otherwise a concurrent mark could leave the region durable but unmarked.
-        marked.clear(region);
-        durable.clear(region);
-        changed.set(region / PAGE_BITS);
+        file.clear(region);
     }
 
     /// Stores the cleared marks.
     public void flush() throws BlockException {
-        if (changed.count() > 0) {
-            flusher.flush();
-        }
+        file.flush();
     }
 
-    /// Closes the file without a flush. Later attempts to store marks fail.
     @Override
     public void close() throws BlockException {
-        file.fail(new BlockException(Kind.GONE, file.description() + " was closed"));
-        file.drain();
-        file.device().close();
-    }
-
-    private @Nullable Void store() throws BlockException {
-        boolean stored = false;
-        try {
-            for (long page = changed.nextSet(0); page < changed.size(); page = changed.nextSet(page + 1)) {
-                changed.clear(page);
-                ByteBuffer bits = page();
-                for (long first = page * PAGE_BITS; bits.hasRemaining(); first += SECTOR_BITS) {
-                    ByteBuffer sector = bits.slice(bits.position(), SECTOR_BITS / Byte.SIZE);
-                    for (long at = first; at < first + SECTOR_BITS; at += Long.SIZE) {
-                        bits.putLong(marked.word64(at));
-                    }
-                    bits.putLong(checksum(sector, first));
-                }
-                file.write((page + 1) * PAGE_BYTES, bits.flip(), WriteFlag.NONE);
-            }
-            file.flush();
-            stored = true;
-            return null;
-        } finally {
-            if (!stored) {
-                changed.set(0, changed.size());
-            }
-        }
-    }
-
-    /// Reads the marks of the first `regions` regions.
-    private void load(long regions, boolean checksums) throws BlockException {
-        int sectorBits = checksums ? SECTOR_BITS : SECTOR_BYTES * Byte.SIZE;
-        ByteBuffer page = page().limit(0);
-        long damaged = 0;
-        for (long first = 0, offset = PAGE_BYTES; first < regions; first += sectorBits, offset += SECTOR_BYTES) {
-            if (!page.hasRemaining()) {
-                file.read(offset, page.clear());
-                page.flip();
-            }
-            ByteBuffer bits = page.slice(page.position(), sectorBits / Byte.SIZE);
-            page.position(page.position() + bits.remaining());
-            long end = Math.min(regions, first + sectorBits);
-            BitSet found = BitSet.valueOf(bits);
-            if (checksums && page.getLong() != checksum(bits, first)) {
-                found.set(0, sectorBits);
-                damaged += end - first;
-            }
-            for (int bit = found.nextSetBit(0); bit >= 0 && first + bit < end; bit = found.nextSetBit(bit + 1)) {
-                marked.set(first + bit);
-            }
-        }
-        durable.setAll(marked);
-        if (damaged > 0) {
-            LOG.warn(
-                    "{}: checksum mismatch in the write-intent bitmap; {} regions of 4 MiB will be resynchronised",
-                    file.description(),
-                    damaged);
-        }
-    }
-
-    private static long checksum(ByteBuffer bits, long firstRegion) {
-        CRC32C crc = new CRC32C();
-        crc.update(bits.duplicate());
-        crc.update(
-                ByteBuffer.allocate(Long.BYTES).order(ByteOrder.LITTLE_ENDIAN).putLong(0, firstRegion / SECTOR_BITS));
-        return crc.getValue();
-    }
-
-    private ByteBuffer header(UUID copy) {
-        ByteBuffer header = page().putLong(MAGIC).putLong(VERSION).putLong(diskBytes);
-        header.putLong(copy.getMostSignificantBits()).putLong(copy.getLeastSignificantBits());
-        header.position(STARTS_AT).asLongBuffer().put(starts);
-        return header.putLong(CHECKED_BYTES, checksum(header)).clear();
-    }
-
-    /// The baseline in a header; [#NOTHING] if the header is damaged or a disk has shrunk.
-    private UUID baseline(ByteBuffer header) {
-        long[] before = bounds(header);
-        long[] now = bounds(header(NOTHING));
-        boolean intact = header.getLong(CHECKED_BYTES) == checksum(header);
-        if (!intact && header.getLong(0) == MAGIC) {
-            LOG.warn(
-                    "{}: the header of the write-intent bitmap is damaged or is for other disks; all regions will be resynchronised",
-                    file.description());
-        }
-        boolean fits = intact
-                && (header.getLong(Long.BYTES) == VERSION || header.getLong(Long.BYTES) == VERSION_WITHOUT_CHECKSUMS)
-                && IntStream.range(1, now.length).allMatch(at -> before[at] - before[at - 1] <= now[at] - now[at - 1]);
-        return fits ? new UUID(header.position(SIZE_AT + Long.BYTES).getLong(), header.getLong()) : NOTHING;
-    }
-
-    private long checksum(ByteBuffer header) {
-        CRC32C crc = new CRC32C();
-        crc.update(header.slice(0, CHECKED_BYTES));
-        crc.update(header.slice(STARTS_AT, starts.length * Long.BYTES));
-        return crc.getValue();
-    }
-
-    private static ByteBuffer page() {
-        return ByteBuffer.allocate(PAGE_BYTES).order(ByteOrder.LITTLE_ENDIAN);
+        file.close();
     }
 }

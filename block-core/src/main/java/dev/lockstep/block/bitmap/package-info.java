@@ -1,4 +1,4 @@
-/// Dirty bitmaps and write-intent bitmaps.
+/// Dirty bitmaps.
 ///
 /// [dev.lockstep.block.bitmap.ClusterBitmap] is the sparse, thread-safe bitmap on which the others are built.
 ///
@@ -6,8 +6,6 @@
 /// without blocking each other. Edits happen while no request is in flight and replace a bitmap's state as a whole,
 /// so they can be rolled back, and a concurrent mark is repeated in the new state. A format that stores bitmaps
 /// itself implements [dev.lockstep.block.bitmap.Bitmapped]; for other disks the gates do the marking.
-///
-/// [dev.lockstep.block.bitmap.RegionLog] durably records where a disk may differ from its replica.
 @NullMarked
 package dev.lockstep.block.bitmap;
 

@@ -1,5 +1,6 @@
 package dev.lockstep.block.file;
 
+import dev.lockstep.block.DirectorySync;
 import java.io.IOException;
 import java.nio.file.Path;
 

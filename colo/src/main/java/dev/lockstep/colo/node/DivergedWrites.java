@@ -6,8 +6,8 @@ import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
 import static java.nio.file.StandardOpenOption.WRITE;
 
 import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.bitmap.RegionLog;
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
@@ -49,7 +49,7 @@ final class DivergedWrites {
     void keep(DurableRecord record, Diverged diverged) throws IOException {
         BitSet regions = (BitSet) diverged.regions().clone();
         if (diverged.isOfUnfinishedResync(record.identity())) {
-            regions.set(0, Math.toIntExact(Math.ceilDiv(nodes.disk().size(), RegionLog.REGION_BYTES)));
+            regions.set(0, Math.toIntExact(Math.ceilDiv(nodes.disk().size(), WriteIntentFile.REGION_BYTES)));
         }
         boolean stoppedTogether = !record.open() && record.standing() == Standing.PAIRED;
         if (stoppedTogether || regions.isEmpty()) {
@@ -90,8 +90,8 @@ final class DivergedWrites {
         try (FileChannel file = FileChannel.open(image, CREATE, TRUNCATE_EXISTING, WRITE)) {
             file.write(ByteBuffer.allocate(1), size - 1);
             for (int at = regions.nextSetBit(0); at >= 0; at = regions.nextSetBit(regions.nextClearBit(at))) {
-                long from = Math.max(0, (long) at * RegionLog.REGION_BYTES - part.offset());
-                long end = Math.min(size, (long) regions.nextClearBit(at) * RegionLog.REGION_BYTES - part.offset());
+                long from = Math.max(0, (long) at * WriteIntentFile.REGION_BYTES - part.offset());
+                long end = Math.min(size, (long) regions.nextClearBit(at) * WriteIntentFile.REGION_BYTES - part.offset());
                 if (from < end) {
                     copy(part, from, end, file);
                     ranges.append(from).append(' ').append(end - from).append('\n');

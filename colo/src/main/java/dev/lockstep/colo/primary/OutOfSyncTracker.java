@@ -3,7 +3,7 @@ package dev.lockstep.colo.primary;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Message;
@@ -136,8 +136,8 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
 
     /// Returns the marked regions that end in a range of bytes.
     BitSet marked(long from, long to) {
-        long end = to == diskBytes ? Math.ceilDiv(to, RegionLog.REGION_BYTES) : to / RegionLog.REGION_BYTES;
-        return log == null ? new BitSet() : log.marked(from / RegionLog.REGION_BYTES, end);
+        long end = to == diskBytes ? Math.ceilDiv(to, WriteIntentFile.REGION_BYTES) : to / WriteIntentFile.REGION_BYTES;
+        return log == null ? new BitSet() : log.marked(from / WriteIntentFile.REGION_BYTES, end);
     }
 
     /// Returns the marked regions that have not been written since the previous call.
@@ -166,7 +166,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
 
     private void clearIfInSync(PairIntentLog marks, int region) {
         lock.lock();
-        try (var idle = ranges.tryShared((long) region * RegionLog.REGION_BYTES, RegionLog.REGION_BYTES)) {
+        try (var idle = ranges.tryShared((long) region * WriteIntentFile.REGION_BYTES, WriteIntentFile.REGION_BYTES)) {
             if (idle != null
                     && noneIn(current, region)
                     && noneIn(differing, region)
@@ -179,7 +179,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     }
 
     private static boolean noneIn(ClusterBitmap set, int region) {
-        long clusters = RegionLog.REGION_BYTES / CLUSTER_BYTES;
+        long clusters = WriteIntentFile.REGION_BYTES / CLUSTER_BYTES;
         return set.noneSet(region * clusters, Math.min(set.size(), (region + 1) * clusters));
     }
 
@@ -236,10 +236,10 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         }
         BitSet regions = known.diverged().get().regions();
         for (int region = regions.nextSetBit(0);
-                region >= 0 && region < Math.ceilDiv(diskBytes, (long) RegionLog.REGION_BYTES);
+                region >= 0 && region < Math.ceilDiv(diskBytes, (long) WriteIntentFile.REGION_BYTES);
                 region = regions.nextSetBit(region + 1)) {
-            long offset = (long) region * RegionLog.REGION_BYTES;
-            change(offset, Math.min(RegionLog.REGION_BYTES, diskBytes - offset));
+            long offset = (long) region * WriteIntentFile.REGION_BYTES;
+            change(offset, Math.min(WriteIntentFile.REGION_BYTES, diskBytes - offset));
         }
     }
 

@@ -3,9 +3,9 @@ package dev.lockstep.colo.primary;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.bitmap.RegionLog;
-import dev.lockstep.block.bitmap.WriteIntentBitmap;
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.intent.WriteIntentBitmap;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
@@ -28,7 +28,7 @@ final class PairIntentLog implements AutoCloseable {
     private final IoGuard guard;
 
     /// Takes ownership of an open log. Its file is deleted on closing if it has no baseline.
-    PairIntentLog(Path file, RegionLog log, IoGuard guard, long diskBytes) {
+    PairIntentLog(Path file, WriteIntentFile log, IoGuard guard, long diskBytes) {
         this.guard = guard;
         this.file = file;
         this.log = new WriteIntentBitmap(file, log, diskBytes, PairIntentLog::warn);
@@ -39,7 +39,7 @@ final class PairIntentLog implements AutoCloseable {
     /// @throws IOException if the file is not a bitmap, or if it is unusable and cannot be deleted
     static @Nullable PairIntentLog open(Path file, IoGuard guard, long diskBytes, long... starts) throws IOException {
         try {
-            return new PairIntentLog(file, RegionLog.open(file, diskBytes, starts), guard, diskBytes);
+            return new PairIntentLog(file, WriteIntentFile.open(file, diskBytes, starts), guard, diskBytes);
         } catch (BlockException e) {
             if (e.kind() == Kind.INVALID) {
                 throw e;
@@ -62,7 +62,7 @@ final class PairIntentLog implements AutoCloseable {
     /// Returns the generation in which the peer was last in sync, if the marks cover all changes since.
     Optional<Nonce> lastSyncedGeneration() {
         UUID known = log.baseline();
-        return known.equals(RegionLog.NOTHING)
+        return known.equals(WriteIntentFile.NOTHING)
                 ? Optional.empty()
                 : Optional.of(new Nonce(known.getMostSignificantBits(), known.getLeastSignificantBits()));
     }

@@ -3,7 +3,7 @@ package dev.lockstep.colo.secondary;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;

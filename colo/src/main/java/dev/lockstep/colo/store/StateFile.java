@@ -1,6 +1,6 @@
 package dev.lockstep.colo.store;
 
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.colo.Disks;

@@ -8,7 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -107,13 +107,13 @@ class ResyncTest {
     @Test
     void a_running_pair_clears_its_bitmap_without_a_flush_of_the_guest_and_a_degraded_one_does_not() throws Exception {
         try (RemoteDevice client = client()) {
-            for (int offset = 0; offset < SIZE; offset += RegionLog.REGION_BYTES) {
+            for (int offset = 0; offset < SIZE; offset += WriteIntentFile.REGION_BYTES) {
                 write(client, offset);
             }
             await().atMost(TIMEOUT).until(() -> markedRegions().isEmpty());
 
             crash("b");
-            write(client, RegionLog.REGION_BYTES);
+            write(client, WriteIntentFile.REGION_BYTES);
             client.flush();
             await().during(Duration.ofSeconds(1))
                     .atMost(TIMEOUT)
@@ -129,7 +129,7 @@ class ResyncTest {
             }
             return markedRegions().getFirst() >= region;
         });
-        return (long) markedRegions().size() * RegionLog.REGION_BYTES;
+        return (long) markedRegions().size() * WriteIntentFile.REGION_BYTES;
     }
 
     /// Waits until a resync has taken its first step, and returns how many bytes it has to copy.
@@ -147,7 +147,7 @@ class ResyncTest {
     private List<Long> markedRegions() throws IOException {
         Path copy = Files.copy(
                 directory.resolve("a.state.regions"), directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
-        try (RegionLog log = RegionLog.open(copy, SIZE)) {
+        try (WriteIntentFile log = WriteIntentFile.open(copy, SIZE)) {
             return LongStream.range(0, log.regions())
                     .filter(it -> log.nextMarked(it) == it)
                     .boxed()

@@ -6,7 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
@@ -37,9 +37,9 @@ class PairIntentLogTest {
     @BeforeEach
     void begin() throws IOException {
         file = Files.createFile(directory.resolve("disk.regions"));
-        log = new PairIntentLog(file, RegionLog.open(device, DISK_BYTES), IoGuard.NONE, DISK_BYTES);
+        log = new PairIntentLog(file, WriteIntentFile.open(device, DISK_BYTES), IoGuard.NONE, DISK_BYTES);
         assertTrue(log.rebase(LAST_SYNCED, false));
-        log.marked(0, DISK_BYTES / RegionLog.REGION_BYTES).stream().forEach(log::clear);
+        log.marked(0, DISK_BYTES / WriteIntentFile.REGION_BYTES).stream().forEach(log::clear);
         log.flush();
         broken = device.add(Fault.error(Kind.IO).on(Operation.FLUSH));
     }
@@ -47,7 +47,7 @@ class PairIntentLogTest {
     @Test
     void a_new_baseline_keeps_the_marks_unless_the_peer_may_differ_everywhere() throws BlockException {
         broken.remove();
-        long regions = DISK_BYTES / RegionLog.REGION_BYTES;
+        long regions = DISK_BYTES / WriteIntentFile.REGION_BYTES;
         log.mark(0, 1);
         assertTrue(log.rebase(Optional.of(new Nonce(5, 6)), false));
         assertEquals(1, log.marked(0, regions).cardinality());

@@ -4,7 +4,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.repagent.ClusterHasher;
 import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.Message;
@@ -154,7 +154,7 @@ final class HubSession implements Closeable {
             // The agent may have crashed while it was updating the bitmaps one by one.
             return Protocol.RETURNING;
         }
-        return known.size() == 1 ? known.getFirst() : RegionLog.NOTHING;
+        return known.size() == 1 ? known.getFirst() : WriteIntentFile.NOTHING;
     }
 
     /// Serves the hub until the connection ends.

@@ -1,6 +1,6 @@
 package dev.lockstep.repagent.agent;
 
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.DirectorySync;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;

@@ -5,9 +5,9 @@ import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.bitmap.RegionLog;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.bitmap.Unconfirmed;
-import dev.lockstep.block.bitmap.WriteIntentBitmap;
+import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
@@ -94,7 +94,7 @@ final class Volume {
     }
 
     private WriteIntentBitmap openLog(long bytes) throws BlockException {
-        return new WriteIntentBitmap(logFile, RegionLog.open(logFile, bytes), bytes, new WriteIntentBitmap.Listener() {
+        return new WriteIntentBitmap(logFile, WriteIntentFile.open(logFile, bytes), bytes, new WriteIntentBitmap.Listener() {
             @Override
             public void disabled(BlockException cause) {
                 LOG.warn(
@@ -305,7 +305,7 @@ final class Volume {
 
     /// Whether the write-intent bitmap refers to no generation yet, and so has everything marked.
     boolean isNew() {
-        return !log.isDisabled() && log.baseline().equals(RegionLog.NOTHING);
+        return !log.isDisabled() && log.baseline().equals(WriteIntentFile.NOTHING);
     }
 
     /// Marks the whole disk suspect, because something other than the agent has written to it.
@@ -420,10 +420,10 @@ final class Volume {
     }
 
     private static long start(long region) {
-        return region * RegionLog.REGION_BYTES;
+        return region * WriteIntentFile.REGION_BYTES;
     }
 
     private long length(long region) {
-        return Math.min(RegionLog.REGION_BYTES, size - start(region));
+        return Math.min(WriteIntentFile.REGION_BYTES, size - start(region));
     }
 }

@@ -10,7 +10,7 @@
 ///
 /// An [dev.lockstep.repagent.agent.Agent] puts the writes to all its disks in one order, so each recovery point is
 /// crash-consistent across them. The guest waits only for its local disk and, on the first write to a 4 MiB region,
-/// for the [dev.lockstep.block.bitmap.WriteIntentBitmap], which limits the comparison after a crash.
+/// for the [dev.lockstep.block.intent.WriteIntentBitmap], which limits the comparison after a crash.
 ///
 /// A range is **stale** if the replica may lack its data. The hub reads stale ranges in rounds. Holes are sent as
 /// zero writes and never read. If the rounds stop shrinking, the next one reads from a copy-before-write snapshot.

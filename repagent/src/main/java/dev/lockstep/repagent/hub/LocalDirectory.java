@@ -1,7 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.PageCache;

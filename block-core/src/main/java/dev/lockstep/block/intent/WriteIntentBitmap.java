@@ -1,7 +1,8 @@
-package dev.lockstep.block.bitmap;
+package dev.lockstep.block.intent;
 
+import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.file.DirectorySync;
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import java.io.Closeable;
 import java.io.IOException;
@@ -10,7 +11,7 @@ import java.nio.file.Path;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// The write-intent bitmap of a replicated disk (DRBD's activity log): a [RegionLog] and the policy for
+/// The write-intent bitmap of a replicated disk (DRBD's activity log): a [WriteIntentFile] and the policy for
 /// using it. The pair and the agent share it.
 ///
 /// A bitmap that cannot be written does not stop the guest. It is **disabled** instead: its file is
@@ -39,7 +40,7 @@ public final class WriteIntentBitmap implements Closeable {
     }
 
     private final Path file;
-    private final RegionLog log;
+    private final WriteIntentFile log;
     private final long diskBytes;
     private final Listener listener;
     private final MarkWidth width;
@@ -49,7 +50,7 @@ public final class WriteIntentBitmap implements Closeable {
     /// Takes ownership of an open log.
     ///
     /// @param file the log's file, which is deleted if it cannot be invalidated
-    public WriteIntentBitmap(Path file, RegionLog log, long diskBytes, Listener listener) {
+    public WriteIntentBitmap(Path file, WriteIntentFile log, long diskBytes, Listener listener) {
         this.file = file;
         this.log = log;
         this.diskBytes = diskBytes;
@@ -62,9 +63,9 @@ public final class WriteIntentBitmap implements Closeable {
         return disabled.get();
     }
 
-    /// Returns the generation of the replica to which the marks refer, or [RegionLog#NOTHING].
+    /// Returns the generation of the replica to which the marks refer, or [WriteIntentFile#NOTHING].
     public UUID baseline() {
-        return isDisabled() ? RegionLog.NOTHING : log.baseline();
+        return isDisabled() ? WriteIntentFile.NOTHING : log.baseline();
     }
 
     /// Returns the number of regions.
@@ -79,9 +80,9 @@ public final class WriteIntentBitmap implements Closeable {
 
     /// Sets the bits of all clusters in marked regions.
     ///
-    /// @param clusterBytes a power of two, at most [RegionLog#REGION_BYTES]
+    /// @param clusterBytes a power of two, at most [WriteIntentFile#REGION_BYTES]
     public void addMarkedTo(ClusterBitmap clusters, int clusterBytes) {
-        long perRegion = RegionLog.REGION_BYTES / clusterBytes;
+        long perRegion = WriteIntentFile.REGION_BYTES / clusterBytes;
         for (long region = nextMarked(0); region < regions(); region = nextMarked(region + 1)) {
             clusters.set(region * perRegion, Math.min(clusters.size(), (region + 1) * perRegion));
         }
@@ -97,11 +98,11 @@ public final class WriteIntentBitmap implements Closeable {
         if (markNow(offset, length)) {
             return;
         }
-        long previous = offset / RegionLog.REGION_BYTES - 1;
+        long previous = offset / WriteIntentFile.REGION_BYTES - 1;
         boolean isSequential = previous >= 0 && log.nextMarked(previous) == previous;
-        long ahead = isSequential ? (long) REGIONS_AHEAD * RegionLog.REGION_BYTES : 0;
+        long ahead = isSequential ? (long) REGIONS_AHEAD * WriteIntentFile.REGION_BYTES : 0;
         long began = System.nanoTime();
-        long unit = width.regions(began) * RegionLog.REGION_BYTES;
+        long unit = width.regions(began) * WriteIntentFile.REGION_BYTES;
         long start = offset / unit * unit;
         long end = Math.min(diskBytes, Math.max(offset + Math.max(length, ahead), start + unit));
         try {
@@ -147,7 +148,7 @@ public final class WriteIntentBitmap implements Closeable {
 
     /// Whether a region has not been written since the previous call for it.
     public boolean isIdle(long region) {
-        return log.rests(region);
+        return log.isIdle(region);
     }
 
     /// Clears the mark of a region that is in sync. No write to it may be in progress.

@@ -1,4 +1,4 @@
-package dev.lockstep.block.file;
+package dev.lockstep.block;
 
 import java.io.IOException;
 import java.nio.channels.FileChannel;

@@ -1,4 +1,4 @@
-package dev.lockstep.block.bitmap;
+package dev.lockstep.block.intent;
 
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;

@@ -1,4 +1,4 @@
-package dev.lockstep.block.bitmap;
+package dev.lockstep.block.intent;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 

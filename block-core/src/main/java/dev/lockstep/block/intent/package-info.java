@@ -1,0 +1,7 @@
+/// The write-intent bitmap of the pair and the agent, which durably records where a disk may differ from its replica.
+///
+/// [WriteIntentFile] is the file and its format. [WriteIntentBitmap] decides how much to mark and handles failures.
+@NullMarked
+package dev.lockstep.block.intent;
+
+import org.jspecify.annotations.NullMarked;
