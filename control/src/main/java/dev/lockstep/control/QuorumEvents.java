@@ -1,5 +1,7 @@
 package dev.lockstep.control;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.qmp.EventLimiter;
@@ -11,9 +13,6 @@ import java.util.Locale;
 public final class QuorumEvents {
     static final String REPORT_BAD = "QUORUM_REPORT_BAD";
     static final String FAILURE = "QUORUM_FAILURE";
-
-    /// The events count in sectors.
-    private static final int SECTOR_BYTES = 512;
 
     private final EventLimiter limiter;
 

@@ -1,5 +1,7 @@
 package dev.lockstep.image;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.FreshFile;
 import dev.lockstep.block.graph.Gate;
@@ -24,8 +26,6 @@ public record NewLuks(long bytes, NewLock lock, NewRaw.Preallocation preallocati
           preallocation=<str>    - off, falloc or full
           size=<size>            - Virtual disk size
         """;
-
-    private static final int SECTOR_BYTES = 512;
 
     static NewLuks read(OptionReader options, UserObjects objects) throws BlockException {
         NewLock lock = NewLock.read(options, "key-secret", objects);

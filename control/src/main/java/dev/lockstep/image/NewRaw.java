@@ -1,5 +1,7 @@
 package dev.lockstep.image;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
@@ -22,8 +24,6 @@ public record NewRaw(long bytes, Preallocation preallocation, boolean announced,
           preallocation=<str>    - off, falloc or full
           size=<size>            - Virtual disk size
         """;
-
-    private static final int SECTOR_BYTES = 512;
 
     /// How space is allocated in advance.
     public enum Preallocation {

@@ -1,5 +1,7 @@
 package dev.lockstep.io;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.io.Verb.Range;
@@ -10,8 +12,6 @@ import java.util.Locale;
 /// The commands for allocation and size: `discard`, `flush`, `alloc`, `map`, `length` and
 /// `truncate`.
 final class SpaceVerbs {
-    private static final int SECTOR_BYTES = 512;
-
     private static final String DISCARD_DETAILS = """
          -C: print the statistics as comma-separated numbers
          -q: do not print statistics

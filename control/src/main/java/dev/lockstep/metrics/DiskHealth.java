@@ -1,5 +1,7 @@
 package dev.lockstep.metrics;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
@@ -32,7 +34,6 @@ public final class DiskHealth {
     public static final String COMMAND = "query-disk-health";
 
     private static final Duration TIMEOUT = Duration.ofSeconds(5);
-    private static final int SECTOR_BYTES = 512;
     private static final int STEP_BYTES = 256 << 10;
 
     private final Map<Disk, Check> inFlight = new ConcurrentHashMap<>();

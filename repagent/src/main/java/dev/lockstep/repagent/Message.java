@@ -1,5 +1,7 @@
 package dev.lockstep.repagent;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.UUID;
@@ -156,7 +158,7 @@ public sealed interface Message {
     record AgentShutdown() implements Message {}
 
     private static void checkRange(long offsetSectors, long sizeSectors) {
-        long limit = Long.MAX_VALUE / Protocol.SECTOR_BYTES;
+        long limit = Long.MAX_VALUE / SECTOR_BYTES;
         if (offsetSectors < 0 || sizeSectors <= 0 || offsetSectors > limit - sizeSectors) {
             throw new IllegalArgumentException("a range of %d sectors at %d".formatted(sizeSectors, offsetSectors));
         }
@@ -164,7 +166,7 @@ public sealed interface Message {
 
     private static void checkData(long offsetSectors, int sizeSectors, ByteBuffer data) {
         checkRange(offsetSectors, sizeSectors);
-        if (data.hasRemaining() && data.remaining() != (long) sizeSectors * Protocol.SECTOR_BYTES) {
+        if (data.hasRemaining() && data.remaining() != (long) sizeSectors * SECTOR_BYTES) {
             throw new IllegalArgumentException("%d bytes for %d sectors".formatted(data.remaining(), sizeSectors));
         }
     }

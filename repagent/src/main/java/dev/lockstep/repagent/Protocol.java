@@ -1,5 +1,6 @@
 package dev.lockstep.repagent;
 
+import dev.lockstep.block.Units;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
@@ -15,7 +16,7 @@ public final class Protocol {
     public static final int PORT = 10810;
 
     /// The unit of offsets and lengths.
-    public static final int SECTOR_BYTES = 512;
+    public static final int SECTOR_BYTES = Units.SECTOR_BYTES;
 
     /// The maximum data length of a message, and the maximum amount of unanswered read requests.
     public static final int DATA_BYTES_MAX = 32 << 20;

@@ -1,5 +1,7 @@
 package dev.lockstep.block.clientlib;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -31,7 +33,6 @@ import java.util.concurrent.locks.ReentrantLock;
 ///
 /// Requests have no time-out other than the library's own.
 public final class LibraryDevice implements BlockDevice, Resizable, SharedAlignment {
-    private static final int SECTOR_BYTES = 512;
     private static final int PREFERRED_BYTES = 4096;
 
     /// Heap buffers are copied to native memory in steps of this size.

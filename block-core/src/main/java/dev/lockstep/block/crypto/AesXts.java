@@ -1,5 +1,6 @@
 package dev.lockstep.block.crypto;
 
+import dev.lockstep.block.Units;
 import java.nio.ByteBuffer;
 
 /// Encrypts sectors with dm-crypt's `aes-xts-plain64`. Thread-safe.
@@ -10,7 +11,7 @@ import java.nio.ByteBuffer;
 @Deprecated
 public sealed class AesXts permits SectorCipher {
     /// The sector size in bytes.
-    public static final int SECTOR_BYTES = 512;
+    public static final int SECTOR_BYTES = Units.SECTOR_BYTES;
 
     private final SectorCipher cipher;
 

@@ -1,13 +1,14 @@
 package dev.lockstep.block.crypto;
 
 import dev.lockstep.block.Pool;
+import dev.lockstep.block.Units;
 import java.nio.ByteBuffer;
 
 /// Encrypts sectors with an IV derived from the sector number, as dm-crypt does. Thread-safe.
 @SuppressWarnings("deprecation")
 public final class SectorCipher extends AesXts {
     /// The sector size in bytes.
-    public static final int SECTOR_BYTES = 512;
+    public static final int SECTOR_BYTES = Units.SECTOR_BYTES;
 
     private final Pool<SectorEngine> encrypting;
     private final Pool<SectorEngine> decrypting;

@@ -1,6 +1,6 @@
 package dev.lockstep.block.crypto;
 
-import static dev.lockstep.block.crypto.SectorCipher.SECTOR_BYTES;
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.VarHandle;

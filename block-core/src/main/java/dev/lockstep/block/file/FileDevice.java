@@ -1,5 +1,7 @@
 package dev.lockstep.block.file;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -370,11 +372,11 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             adoptExtension(bytes);
             return;
         }
-        if (bytes < 0 || bytes % OpenFile.SECTOR_BYTES != 0) {
+        if (bytes < 0 || bytes % SECTOR_BYTES != 0) {
             throw new BlockException(
                     Kind.INVALID,
                     "%s: cannot resize to %d bytes: the size must be a multiple of %d"
-                            .formatted(description, bytes, OpenFile.SECTOR_BYTES));
+                            .formatted(description, bytes, SECTOR_BYTES));
         }
         if (file.inMemory() && bytes >= size()) {
             checkOpen();

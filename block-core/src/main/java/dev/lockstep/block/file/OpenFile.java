@@ -1,5 +1,7 @@
 package dev.lockstep.block.file;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import java.util.concurrent.atomic.AtomicLong;
 
 /// An open descriptor and its properties.
@@ -13,9 +15,6 @@ import java.util.concurrent.atomic.AtomicLong;
 /// @param alignment for offsets, lengths and buffers, in bytes; 1 without `O_DIRECT`
 record OpenFile(
         int fd, boolean device, boolean inMemory, boolean noWait, AtomicLong end, FileLock lock, int alignment) {
-    /// A disk's size is its file's length rounded up to a multiple of this.
-    static final int SECTOR_BYTES = 512;
-
     /// The alignment for `O_DIRECT` if the kernel reports none. Sufficient for every drive.
     private static final int DIRECT_ALIGNMENT_FALLBACK = 4096;
 

@@ -1,5 +1,7 @@
 package dev.lockstep.block.format;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -27,8 +29,6 @@ public final class HostFile {
     private static final long GROWTH_BYTES = 16 << 20;
 
     private static final long FIRST_GROWTH_BYTES = 64 << 10;
-
-    private static final long SECTOR_BYTES = 512;
 
     private final Gate file;
 

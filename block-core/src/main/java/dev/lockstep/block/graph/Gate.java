@@ -1,5 +1,7 @@
 package dev.lockstep.block.graph;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -25,8 +27,6 @@ import org.jspecify.annotations.Nullable;
 /// otherwise passes requests on unchanged. While it is quiesced ([#shut]), blocking requests wait and the
 /// non-blocking `now` requests return false.
 public final class Gate implements BlockDevice, Resizable, CompressedTarget, Placing {
-    private static final long SECTOR_BYTES = 512;
-
     /// Serializes [#growDrained], so that a late caller cannot shrink the device.
     private final ReentrantLock growing = new ReentrantLock();
 

@@ -1,8 +1,8 @@
 package dev.lockstep.block.intent;
 
-import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileErrors;
 import java.io.Closeable;
 import java.io.IOException;

@@ -1,11 +1,13 @@
 package dev.lockstep.block.intent;
 
-import dev.lockstep.block.bitmap.ClusterBitmap;
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.file.Flusher;
@@ -50,7 +52,6 @@ public final class WriteIntentFile implements Closeable {
     private static final long VERSION = 2;
     private static final long VERSION_WITHOUT_CHECKSUMS = 1;
     private static final int PAGE_BYTES = 4096;
-    private static final int SECTOR_BYTES = 512;
     private static final int SECTOR_BITS = (SECTOR_BYTES - Long.BYTES) * Byte.SIZE;
     private static final int PAGE_BITS = PAGE_BYTES / SECTOR_BYTES * SECTOR_BITS;
     private static final int CHECKED_BYTES = 5 * Long.BYTES;

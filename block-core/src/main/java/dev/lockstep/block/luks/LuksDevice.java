@@ -1,5 +1,7 @@
 package dev.lockstep.block.luks;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -65,7 +67,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
     }
 
     private long storedBytes() {
-        return (file.size() - start) & -SectorCipher.SECTOR_BYTES;
+        return (file.size() - start) & -SECTOR_BYTES;
     }
 
     @Override
@@ -76,7 +78,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
                 below.fua(),
                 Support.NATIVE,
                 Support.NONE,
-                SectorCipher.SECTOR_BYTES,
+                SECTOR_BYTES,
                 false,
                 below.preferredBlockSize(),
                 below.sharedFlush());
@@ -101,7 +103,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
 
     /// A partial sector at the end of the file cannot be decrypted.
     private void decrypt(long offset, ByteBuffer read) {
-        read.limit(read.limit() - read.remaining() % SectorCipher.SECTOR_BYTES);
+        read.limit(read.limit() - read.remaining() % SECTOR_BYTES);
         cipher.decrypt(offset, read);
     }
 
@@ -195,7 +197,7 @@ public final class LuksDevice implements BlockDevice, Resizable {
 
     @Override
     public void grow(long bytes) throws BlockException {
-        long end = (bytes + SectorCipher.SECTOR_BYTES - 1) & -SectorCipher.SECTOR_BYTES;
+        long end = (bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES;
         growing.lock();
         try {
             if (end > size) {

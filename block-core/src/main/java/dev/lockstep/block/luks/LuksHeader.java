@@ -1,5 +1,7 @@
 package dev.lockstep.block.luks;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.crypto.CipherSpec;
@@ -42,7 +44,6 @@ public record LuksHeader(
     private static final int VERSION = 1;
     private static final int NAME_BYTES = 32;
     private static final int UUID_BYTES = 40;
-    private static final int SECTOR_BYTES = 512;
     private static final int ACTIVE = 0x00ac71f3;
     private static final int FREE = 0x0000dead;
 

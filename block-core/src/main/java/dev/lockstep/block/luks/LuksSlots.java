@@ -1,5 +1,7 @@
 package dev.lockstep.block.luks;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
@@ -158,7 +160,7 @@ public final class LuksSlots {
     /// Allocates a buffer rounded up to whole sectors. The stripes of a 192-bit key do not fill the
     /// last one.
     private static ByteBuffer sectors(int bytes) {
-        int sector = SectorCipher.SECTOR_BYTES;
+        int sector = SECTOR_BYTES;
         return ByteBuffer.allocate(Math.ceilDiv(bytes, sector) * sector);
     }
 

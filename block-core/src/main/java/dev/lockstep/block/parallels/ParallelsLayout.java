@@ -1,5 +1,7 @@
 package dev.lockstep.block.parallels;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.Fields;
@@ -18,7 +20,6 @@ import java.nio.charset.StandardCharsets;
 /// @param reservedEnd the offset from which new blocks are allocated
 record ParallelsLayout(long size, long blockBytes, long unit, long dataStart, boolean isInUse, long reservedEnd)
         implements TableLayout {
-    private static final int SECTOR_BYTES = 512;
     private static final int HEADER_BYTES = 64;
     private static final String OLD = "WithoutFreeSpace";
     private static final String NEW = "WithouFreSpacExt";

@@ -1,5 +1,7 @@
 package dev.lockstep.block.qcow2;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
@@ -13,7 +15,6 @@ import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.Bitmapped;
 import dev.lockstep.block.bitmap.DirtyBitmaps;
-import dev.lockstep.block.crypto.SectorCipher;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.format.Layer;
@@ -86,7 +87,7 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
                 Support.EMULATED,
                 Support.NATIVE,
                 Support.NATIVE,
-                image.isEncrypted() ? SectorCipher.SECTOR_BYTES : 1,
+                image.isEncrypted() ? SECTOR_BYTES : 1,
                 false,
                 Math.max(4096, Math.min(PREFERRED_BYTES_MAX, geometry.clusterBytes())),
                 true);

@@ -1,5 +1,7 @@
 package dev.lockstep.block.qcow2;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.HostFile;
@@ -15,8 +17,6 @@ import java.util.Arrays;
 
 /// Updates an image's tables for a resize. No request may be in flight.
 final class Resizer {
-    private static final int SECTOR_BYTES = 512;
-
     private final Image image;
     private final Tables tables;
     private final Geometry geometry;

@@ -1,5 +1,7 @@
 package dev.lockstep.block.qed;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import java.nio.charset.StandardCharsets;
@@ -26,7 +28,7 @@ public record CreateOptions(
 
     /// Rounds the size. The options are validated when the image is created.
     public CreateOptions {
-        size = size < 0 ? size : (size + Header.SECTOR_BYTES - 1) & -Header.SECTOR_BYTES;
+        size = size < 0 ? size : (size + SECTOR_BYTES - 1) & -SECTOR_BYTES;
     }
 
     /// Returns a copy with another disk size.

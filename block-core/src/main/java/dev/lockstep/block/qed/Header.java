@@ -1,5 +1,7 @@
 package dev.lockstep.block.qed;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.HostFile;
@@ -31,7 +33,6 @@ public record Header(
         long size,
         int nameOffset,
         @Nullable String backingFile) {
-
     /// The image has a backing file.
     public static final long BACKING_FILE = 1;
 
@@ -50,8 +51,6 @@ public record Header(
 
     /// The same limit as in QEMU.
     static final int NAME_BYTES_MAX = 1023;
-
-    static final int SECTOR_BYTES = 512;
 
     private static final int MAGIC = 0x00444551;
     private static final long KNOWN = BACKING_FILE | NEED_CHECK | BACKING_RAW;

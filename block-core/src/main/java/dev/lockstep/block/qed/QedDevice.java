@@ -1,5 +1,7 @@
 package dev.lockstep.block.qed;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
@@ -72,11 +74,11 @@ public final class QedDevice extends TableDevice implements Resizable, Layer {
                     Kind.UNSUPPORTED, description() + ": a QED image cannot shrink; convert it to another format");
         }
         long max = Header.sizeMax(header.clusterBits(), header.tableClusters());
-        if (bytes % Header.SECTOR_BYTES != 0 || bytes > max) {
+        if (bytes % SECTOR_BYTES != 0 || bytes > max) {
             throw new BlockException(
                     Kind.INVALID,
                     "%s: the size must be a multiple of %d bytes and at most %d, not %d"
-                            .formatted(description(), Header.SECTOR_BYTES, max, bytes));
+                            .formatted(description(), SECTOR_BYTES, max, bytes));
         }
         tables.setSize(bytes);
         long seen = Math.max(header.clusterEnd(before), backing().bytes());

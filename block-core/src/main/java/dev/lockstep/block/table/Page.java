@@ -1,5 +1,7 @@
 package dev.lockstep.block.table;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import java.lang.invoke.MethodHandles;
 import java.lang.invoke.VarHandle;
 import java.nio.ByteBuffer;
@@ -13,10 +15,6 @@ import java.util.List;
 public final class Page {
     /// The smallest QED cluster, so that a page never spans two QED tables.
     public static final int BYTES = 4096;
-
-    /// Changed entries within one sector are written together, because no sector has guest data between
-    /// two entries.
-    private static final int SECTOR_BYTES = 512;
 
     private static final VarHandle WORD = MethodHandles.arrayElementVarHandle(long[].class);
     private static final long LOW = 0xffff_ffffL;

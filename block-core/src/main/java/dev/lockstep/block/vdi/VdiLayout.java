@@ -1,5 +1,7 @@
 package dev.lockstep.block.vdi;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.Fields;
@@ -19,7 +21,6 @@ import java.util.UUID;
 record VdiLayout(long size, long blockBytes, long tableStart, long dataStart) implements TableLayout {
     static final int HEADER_BYTES = 512;
 
-    private static final int SECTOR_BYTES = 512;
     private static final int BLOCK_BYTES = 1 << 20;
     private static final int SIGNATURE = 0xbeda107f;
     private static final int VERSION = 0x0001_0001;

@@ -1,5 +1,7 @@
 package dev.lockstep.block.vhd;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 
@@ -7,8 +9,6 @@ import dev.lockstep.block.BlockException.Kind;
 record Chs(int cylinders, int heads, int sectors) {
     /// The geometry of every disk that is too large for an exact one.
     static final Chs MAX = new Chs(65535, 16, 255);
-
-    private static final int SECTOR_BYTES = 512;
 
     /// 2040 GiB: table entries are 32-bit sector numbers.
     private static final long SECTORS_MAX = 0xff00_0000L;

@@ -1,5 +1,7 @@
 package dev.lockstep.block.vhd;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Backing;
 import dev.lockstep.block.format.Fields;
@@ -19,7 +21,6 @@ import java.nio.charset.StandardCharsets;
 record VhdLayout(Footer footer, long blockBytes, long tableStart, long entries) implements TableLayout {
     static final int HEADER_BYTES = 1024;
 
-    private static final int SECTOR_BYTES = 512;
     private static final long NONE = 0xffff_ffffL;
     private static final int BLOCK_BYTES = 2 << 20;
 

@@ -22,8 +22,8 @@ final class Metadata {
     static final String PARAMETERS = "3767a1ca36fa434db3b633f0aa44e76b";
     static final String DISK_BYTES = "2442a52f1bcd7648b2115dbed83bf4b8";
     static final String DISK_IDENTITY = "ab12cabee6b2234593efc309e000c746";
-    static final String SECTOR_BYTES = "1dbf41816fa90947ba47f233a8faab5f";
-    static final String PHYSICAL_BYTES = "c748a3cd5d4471449cc9e9885251c556";
+    static final String LOGICAL_SECTOR_SIZE = "1dbf41816fa90947ba47f233a8faab5f";
+    static final String PHYSICAL_SECTOR_SIZE = "c748a3cd5d4471449cc9e9885251c556";
 
     /// The parent locator, present only in a differencing disk.
     static final String PARENT = "2d5fd3a80bb34d45abf7d3d84834ab0c";
@@ -90,7 +90,7 @@ final class Metadata {
             boolean required = (list.u32(at + 24) & 4) != 0;
             items.put(identity(list, at), new Place(region.start() + offset, length, required));
         }
-        return known(list, items, List.of(PARAMETERS, DISK_BYTES, DISK_IDENTITY, SECTOR_BYTES, PHYSICAL_BYTES));
+        return known(list, items, List.of(PARAMETERS, DISK_BYTES, DISK_IDENTITY, LOGICAL_SECTOR_SIZE, PHYSICAL_SECTOR_SIZE));
     }
 
     private static String identity(Fields list, int at) {
@@ -134,8 +134,8 @@ final class Metadata {
         at = item(list, 1, PARAMETERS, at, 8, 4);
         at = item(list, 2, DISK_BYTES, at, 8, 6);
         at = item(list, 3, DISK_IDENTITY, at, 16, 6);
-        at = item(list, 4, SECTOR_BYTES, at, 4, 6);
-        item(list, 5, PHYSICAL_BYTES, at, 4, 6);
+        at = item(list, 4, LOGICAL_SECTOR_SIZE, at, 4, 6);
+        item(list, 5, PHYSICAL_SECTOR_SIZE, at, 4, 6);
         list.position(ITEMS_START)
                 .putInt((int) blockBytes)
                 .putInt(fixed ? 1 : 0)

@@ -55,7 +55,7 @@ record VhdxLayout(
         Fields parameters = item(file, items, Metadata.PARAMETERS);
         long block = parameters.u32(0);
         long size = item(file, items, Metadata.DISK_BYTES).u64(0);
-        long sector = item(file, items, Metadata.SECTOR_BYTES).u32(0);
+        long sector = item(file, items, Metadata.LOGICAL_SECTOR_SIZE).u32(0);
         Place locator = items.get(Metadata.PARENT);
         boolean above = (parameters.u32(4) & HAS_PARENT) != 0;
         parameters.require(!above || locator != null, "the parent locator is missing");

@@ -1,5 +1,7 @@
 package dev.lockstep.block.vmdk;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.text.TextFile;
@@ -29,7 +31,6 @@ record Descriptor(Map<String, String> values, List<Extent> extents) {
     /// Each extent is an open file. Allows 8 TiB in the split subformats.
     static final int EXTENTS_MAX = 4096;
 
-    private static final int SECTOR_BYTES = 512;
     private static final String NO_CID = "ffffffff";
     private static final String PARENT_NAME = "parentfilenamehint";
 

@@ -1,5 +1,7 @@
 package dev.lockstep.block.vmdk;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.Fields;
 import dev.lockstep.block.format.HostFile;
@@ -16,7 +18,6 @@ import java.nio.ByteOrder;
 /// @param tablesStart the file offset of the first grain table
 /// @param dataStart the file offset of the first grain
 record SeSparseLayout(long size, Levels levels, long tablesStart, long dataStart) implements TableLayout {
-    private static final int SECTOR_BYTES = 512;
     private static final int GRAIN_BYTES = 4096;
     private static final int TABLE_ENTRIES = 4096;
     private static final int TABLE_BYTES = TABLE_ENTRIES * Long.BYTES;

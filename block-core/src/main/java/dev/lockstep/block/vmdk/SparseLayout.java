@@ -1,5 +1,7 @@
 package dev.lockstep.block.vmdk;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.Backing;
@@ -31,7 +33,6 @@ record SparseLayout(
         boolean isPacked,
         boolean hasZeroes)
         implements TableLayout {
-    static final int SECTOR_BYTES = 512;
     static final int GRAIN_BYTES = 64 << 10;
     static final int TABLE_ENTRIES = 512;
     static final int DESCRIPTOR_SECTORS = 20;

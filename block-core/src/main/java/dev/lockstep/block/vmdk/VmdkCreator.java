@@ -1,5 +1,7 @@
 package dev.lockstep.block.vmdk;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
@@ -33,7 +35,6 @@ record VmdkCreator(NewDisk disk) {
             booleanSetting("zeroed_grain", null, "Allow table entries that mark a grain as zeroed"));
 
     private static final long SPLIT_BYTES = 2L << 30;
-    private static final int SECTOR_BYTES = 512;
     private static final int SECTORS = 63;
     private static final List<String> ADAPTERS = List.of("ide", "lsilogic", "buslogic", "legacyESX", "pvscsi");
 

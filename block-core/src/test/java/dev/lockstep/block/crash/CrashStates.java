@@ -1,6 +1,6 @@
 package dev.lockstep.block.crash;
 
-import static dev.lockstep.block.crash.RecordingDevice.SECTOR_BYTES;
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.crash.RecordingDevice.Change;
 import dev.lockstep.block.crash.RecordingDevice.Recording;

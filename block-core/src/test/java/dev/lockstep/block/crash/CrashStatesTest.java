@@ -1,5 +1,6 @@
 package dev.lockstep.block.crash;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -19,7 +20,7 @@ import java.util.Set;
 import org.junit.jupiter.api.Test;
 
 class CrashStatesTest {
-    private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
+    private static final int SECTOR = SECTOR_BYTES;
 
     private final Random random = new Random(Seeds.next("CrashStatesTest"));
 

@@ -1,5 +1,7 @@
 package dev.lockstep.block.crash;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -24,9 +26,6 @@ import java.util.concurrent.locks.ReentrantLock;
 public final class RecordingDevice implements BlockDevice, Resizable {
     /// The maximum file length in bytes. It is small because each crash state copies the whole file.
     private static final long LENGTH_MAX = 12 << 20;
-
-    /// The unit that a disk writes atomically.
-    public static final int SECTOR_BYTES = 512;
 
     /// A change that a power failure may undo: new contents of whole sectors, or a new length.
     ///

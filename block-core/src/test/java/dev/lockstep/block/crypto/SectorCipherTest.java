@@ -1,5 +1,6 @@
 package dev.lockstep.block.crypto;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -18,12 +19,12 @@ class SectorCipherTest {
     /// Uses vector 10 of IEEE 1619: the byte values 0 to 255 twice, as sector 0xff.
     @Test
     void sector_encryption_matches_the_ieee_1619_test_vector() {
-        ByteBuffer plain = ByteBuffer.allocate(SectorCipher.SECTOR_BYTES);
+        ByteBuffer plain = ByteBuffer.allocate(SECTOR_BYTES);
         for (int at = 0; at < plain.capacity(); at++) {
             plain.put(at, (byte) at);
         }
-        ByteBuffer encrypted = ByteBuffer.allocate(SectorCipher.SECTOR_BYTES);
-        new SectorCipher(CipherSpec.AES_XTS, KEY).encrypt(0xffL * SectorCipher.SECTOR_BYTES, plain, encrypted);
+        ByteBuffer encrypted = ByteBuffer.allocate(SECTOR_BYTES);
+        new SectorCipher(CipherSpec.AES_XTS, KEY).encrypt(0xffL * SECTOR_BYTES, plain, encrypted);
         assertEquals(
                 "1c3b3a102f770386e4836c99e370cf9bea00803f5e482357a4ae12d414a3e63b",
                 HexFormat.of().formatHex(encrypted.array(), 0, 32));
@@ -34,9 +35,9 @@ class SectorCipherTest {
         long seed = Seeds.next("SectorCipherTest");
         Random random = new Random(seed);
         SectorCipher cipher = new SectorCipher(CipherSpec.AES_XTS, KEY);
-        byte[] plain = new byte[100 * SectorCipher.SECTOR_BYTES];
+        byte[] plain = new byte[100 * SECTOR_BYTES];
         random.nextBytes(plain);
-        long offset = (random.nextLong() >>> 20) * SectorCipher.SECTOR_BYTES;
+        long offset = (random.nextLong() >>> 20) * SECTOR_BYTES;
         ByteBuffer bytes = ByteBuffer.allocateDirect(plain.length);
         for (int at = 0; at < plain.length; at += bytes.position() - at) {
             int length = Math.min(piece(random), plain.length - at);
@@ -53,7 +54,7 @@ class SectorCipherTest {
     }
 
     private static int piece(Random random) {
-        return (1 + random.nextInt(60)) * SectorCipher.SECTOR_BYTES;
+        return (1 + random.nextInt(60)) * SECTOR_BYTES;
     }
 
     @Test

@@ -1,6 +1,5 @@
 package dev.lockstep.block.intent;
 
-import dev.lockstep.block.bitmap.ClusterBitmap;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
@@ -17,7 +16,8 @@ class WriteIntentBitmapTest {
     void a_change_after_the_close_fails_and_keeps_the_file(@TempDir Path directory) throws BlockException {
         Path file = directory.resolve("regions");
         UUID generation = new UUID(1, 2);
-        WriteIntentBitmap bitmap = new WriteIntentBitmap(file, WriteIntentFile.open(file, DISK_BYTES), DISK_BYTES, _ -> {});
+        WriteIntentBitmap bitmap =
+                new WriteIntentBitmap(file, WriteIntentFile.open(file, DISK_BYTES), DISK_BYTES, _ -> {});
         bitmap.settle(generation);
         bitmap.close();
 

@@ -1,5 +1,6 @@
 package dev.lockstep.block.overlay;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
@@ -8,7 +9,6 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.crash.CrashStates;
-import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.OverlayHistory.Move;
 import java.util.Arrays;
@@ -19,7 +19,7 @@ import org.junit.jupiter.api.Test;
 /// Tests the overlay's crash consistency across its map, data file and backing disk. After any power failure
 /// it must open, contain all flushed and preserved data, and contain nothing from before it was emptied.
 class OverlayCrashTest {
-    private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
+    private static final int SECTOR = SECTOR_BYTES;
     private static final int CLUSTER_SECTORS = OverlayFiles.CLUSTER / SECTOR;
 
     /// The length of the histories that are tested exhaustively.

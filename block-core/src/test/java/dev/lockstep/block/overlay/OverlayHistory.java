@@ -1,10 +1,11 @@
 package dev.lockstep.block.overlay;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.GuestHistory;
-import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.Arrays;
@@ -16,7 +17,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 final class OverlayHistory {
     static final List<Move> MOVES = List.of(Move.values());
 
-    private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
+    private static final int SECTOR = SECTOR_BYTES;
 
     /// An operation on a sector that the caller chooses.
     enum Move {

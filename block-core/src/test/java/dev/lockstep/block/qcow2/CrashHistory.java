@@ -1,6 +1,6 @@
 package dev.lockstep.block.qcow2;
 
-import static dev.lockstep.block.crash.RecordingDevice.SECTOR_BYTES;
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;

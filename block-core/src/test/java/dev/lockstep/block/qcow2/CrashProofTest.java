@@ -1,5 +1,6 @@
 package dev.lockstep.block.qcow2;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -390,9 +391,9 @@ class CrashProofTest {
         }
         ClusterBitmap bits = bitmap.bits();
         int kept = imageHistory.changes.shortest();
-        for (int at = 0; at < kept; at += RecordingDevice.SECTOR_BYTES) {
-            int end = Math.min(at + RecordingDevice.SECTOR_BYTES, kept);
-            long bit = at / RecordingDevice.SECTOR_BYTES;
+        for (int at = 0; at < kept; at += SECTOR_BYTES) {
+            int end = Math.min(at + SECTOR_BYTES, kept);
+            long bit = at / SECTOR_BYTES;
             assertTrue(
                     Arrays.equals(now, at, end, before, at, end) || bits.get(bit),
                     "the sector at %d has changed and is not marked".formatted(at));

@@ -1,5 +1,6 @@
 package dev.lockstep.block.qcow2;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static java.util.stream.Collectors.toMap;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -33,7 +34,6 @@ final class ImageChanges {
 
     private static final long NEVER = Long.MAX_VALUE;
     private static final int SNAPSHOTS_MAX = 4;
-    private static final int SECTOR_BYTES = RecordingDevice.SECTOR_BYTES;
 
     private record Length(long began, long ended, int bytes) {}
 

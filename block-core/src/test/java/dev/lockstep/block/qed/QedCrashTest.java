@@ -1,5 +1,6 @@
 package dev.lockstep.block.qed;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -36,7 +37,7 @@ class QedCrashTest {
     private static final int STATES_MAX = 40;
     private static final int QEMU_EVERY = 60;
     private static final int WRITERS = 3;
-    private static final int STRIPE_BYTES = 3 * RecordingDevice.SECTOR_BYTES;
+    private static final int STRIPE_BYTES = 3 * SECTOR_BYTES;
 
     private static final List<Geometry> GEOMETRIES = List.of(
             new Geometry(4096, 2, 400_896, 0),
@@ -90,7 +91,7 @@ class QedCrashTest {
         for (int step = 3 + random.nextInt(20); step > 0; step--) {
             int position = random.nextInt(geometry.size() - STRIPE_BYTES * WRITERS);
             int from = (position / STRIPE_BYTES / WRITERS * WRITERS + writer) * STRIPE_BYTES;
-            int offset = from + random.nextInt(3) * RecordingDevice.SECTOR_BYTES;
+            int offset = from + random.nextInt(3) * SECTOR_BYTES;
             int length = from + STRIPE_BYTES - offset;
             long began = clock.tick();
             switch (random.nextInt(5)) {

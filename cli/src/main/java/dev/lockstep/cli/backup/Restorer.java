@@ -1,8 +1,8 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
-import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;

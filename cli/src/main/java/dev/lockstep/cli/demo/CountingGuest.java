@@ -1,5 +1,7 @@
 package dev.lockstep.cli.demo;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.nbd.Deadline;
 import java.io.BufferedReader;
 import java.io.EOFException;
@@ -30,7 +32,6 @@ public final class CountingGuest {
     /// The number of sectors that the guest writes in turn.
     private static final int SLOTS = 16;
 
-    private static final int SECTOR_BYTES = 512;
     private static final int DISK_BYTES = 1 << 20;
     private static final int COUNT_MASK = 0xffff;
 

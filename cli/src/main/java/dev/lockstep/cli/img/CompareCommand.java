@@ -1,5 +1,7 @@
 package dev.lockstep.cli.img;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.copy.Comparison;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.ZeroSearch;
@@ -33,9 +35,6 @@ final class CompareCommand implements Callable<Integer> {
     private static final int DIFFERENT = 1;
     private static final int NOT_OPENED = 2;
     private static final int NOT_READ = 4;
-
-    /// qemu-img reports a mismatch at this granularity.
-    private static final long SECTOR_BYTES = 512;
 
     @Spec
     @SuppressWarnings("NullAway.Init")
@@ -135,6 +134,7 @@ final class CompareCommand implements Callable<Integer> {
             if (left.size() != right.size() && content.orElse(common) >= common && !quiet) {
                 System.out.println("Warning: Image size mismatch!");
             }
+            // qemu-img reports the sector of a mismatch.
             return content.isPresent()
                     ? printResult(
                             DIFFERENT, "Content mismatch at offset %d!".formatted(content.getAsLong() & -SECTOR_BYTES))

@@ -1,5 +1,7 @@
 package dev.lockstep.cli.img;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.copy.CopyOptions;
@@ -17,8 +19,6 @@ import picocli.CommandLine.Option;
 /// The options that control how data is copied to a new image.
 final class CopyArguments {
     private static final int WORKERS_MAX = 16;
-
-    private static final int SECTOR_BYTES = 512;
 
     private static final int SPARSE_BYTES_MAX = 16 << 20;
 

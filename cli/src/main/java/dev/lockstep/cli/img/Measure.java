@@ -1,5 +1,7 @@
 package dev.lockstep.cli.img;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -25,8 +27,6 @@ import org.jspecify.annotations.Nullable;
 /// @param bitmaps the extra size of the source's dirty bitmaps, or -1 if either format cannot store
 ///     bitmaps
 record Measure(long required, long fullyAllocated, long bitmaps) {
-    private static final int SECTOR_BYTES = 512;
-
     /// @param source the image to be converted, or null
     static Measure of(@Nullable OpenImage source, NewImage target) throws BlockException {
         return switch (target) {

@@ -1,5 +1,7 @@
 package dev.lockstep.cli.img;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
@@ -20,7 +22,6 @@ import java.nio.file.StandardOpenOption;
 ///
 /// @param preallocation how the added space is allocated
 public record NewLength(long bytes, Preallocation preallocation) {
-    private static final int SECTOR_BYTES = 512;
     private static final int STEP_BYTES = 1 << 20;
 
     /// Parses a preallocation mode.

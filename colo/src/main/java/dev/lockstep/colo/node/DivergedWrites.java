@@ -5,10 +5,10 @@ import static java.nio.file.StandardOpenOption.SYNC;
 import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
 import static java.nio.file.StandardOpenOption.WRITE;
 
-import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -91,7 +91,8 @@ final class DivergedWrites {
             file.write(ByteBuffer.allocate(1), size - 1);
             for (int at = regions.nextSetBit(0); at >= 0; at = regions.nextSetBit(regions.nextClearBit(at))) {
                 long from = Math.max(0, (long) at * WriteIntentFile.REGION_BYTES - part.offset());
-                long end = Math.min(size, (long) regions.nextClearBit(at) * WriteIntentFile.REGION_BYTES - part.offset());
+                long end =
+                        Math.min(size, (long) regions.nextClearBit(at) * WriteIntentFile.REGION_BYTES - part.offset());
                 if (from < end) {
                     copy(part, from, end, file);
                     ranges.append(from).append(' ').append(end - from).append('\n');

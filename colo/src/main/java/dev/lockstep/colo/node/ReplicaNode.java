@@ -1,5 +1,7 @@
 package dev.lockstep.colo.node;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Resizable;
@@ -47,8 +49,6 @@ public final class ReplicaNode implements Side {
 
     /// How long a command that needs a running pair waits for one, after a start or a role change.
     private static final Duration PAIRING_TIMEOUT = Duration.ofSeconds(15);
-
-    private static final int SECTOR_BYTES = 512;
 
     /// Why a node with a fixed role rejects a resize.
     static final String FIXED_SIZE = "only nodes started with `lockstep colo node` can be resized while they run;"

@@ -2,10 +2,10 @@ package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.intent.WriteIntentFile;
-import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.intent.WriteIntentBitmap;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.secondary;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
@@ -22,8 +24,6 @@ import org.jspecify.annotations.Nullable;
 /// overlay. Earlier releases kept the hidden disk in an overlay too; such a set is used as it is, and its
 /// files are replaced when it is emptied.
 final class BufferSet {
-    private static final int SECTOR_BYTES = 512;
-
     private final DurableBuffers.Files files;
     private final String prefix;
     private final Gate log;

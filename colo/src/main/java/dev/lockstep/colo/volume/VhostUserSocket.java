@@ -1,5 +1,7 @@
 package dev.lockstep.colo.volume;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.export.vhost.DeviceOptions;
 import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Export;
@@ -35,6 +37,6 @@ public record VhostUserSocket(String disk, Path path) {
         server.add(VhostUserServer.listen(
                 path,
                 () -> new VolumeSession(volume, server, name, survivesKill),
-                new DeviceOptions(name, DeviceOptions.SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
+                new DeviceOptions(name, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
     }
 }

@@ -6,11 +6,11 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.BlockDevice;
@@ -46,7 +47,7 @@ final class CrashingHost {
     /// Creates a host that has never been a secondary.
     static CrashingHost fresh(byte[] disk) {
         List<byte[]> files = new ArrayList<>();
-        files.add(new byte[RecordingDevice.SECTOR_BYTES]);
+        files.add(new byte[SECTOR_BYTES]);
         files.add(disk);
         NAMES.forEach(_ -> files.add(new byte[0]));
         return new CrashingHost(files);
@@ -77,7 +78,7 @@ final class CrashingHost {
 
     /// Stores a record's disk state and epoch in one sector.
     void store(Standing standing, long epoch) throws BlockException {
-        ByteBuffer sector = ByteBuffer.allocate(RecordingDevice.SECTOR_BYTES);
+        ByteBuffer sector = ByteBuffer.allocate(SECTOR_BYTES);
         sector.put((byte) standing.name().length());
         sector.put(standing.name().getBytes(StandardCharsets.US_ASCII));
         sector.put((byte) epoch);

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -13,7 +14,6 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.GuestHistory;
-import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -34,7 +34,7 @@ import org.junit.jupiter.api.Test;
 /// failover. After a restart it must hold exactly the last checkpoint plus its own guest's flushed writes.
 @Slow
 class StackCrashTest implements SecondaryStack.Listener {
-    private static final int SECTOR = RecordingDevice.SECTOR_BYTES;
+    private static final int SECTOR = SECTOR_BYTES;
 
     /// Slightly more than three clusters.
     private static final int SIZE = 3 * Layers.CLUSTER_BYTES + 3 * SECTOR;

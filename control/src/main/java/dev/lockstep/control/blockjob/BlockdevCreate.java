@@ -1,5 +1,7 @@
 package dev.lockstep.control.blockjob;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.format.DiskFormat.Files.Writing;
@@ -39,8 +41,6 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class BlockdevCreate {
-    private static final int SECTOR_BYTES = 512;
-
     private final Names names;
     private final Graph graph;
     private final NodeCommands nodes;

@@ -1,5 +1,7 @@
 package dev.lockstep.control.export;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.export.vhost.DeviceOptions;
 import dev.lockstep.export.vhost.DiskSession;
@@ -49,7 +51,7 @@ record VhostUserArguments(
         }
         DeviceOptions options = new DeviceOptions(
                 SERIAL,
-                Objects.requireNonNullElse(logicalBlockSize, (long) DeviceOptions.SECTOR_BYTES),
+                Objects.requireNonNullElse(logicalBlockSize, (long) SECTOR_BYTES),
                 Objects.requireNonNullElse(numQueues, 1L));
         boolean unix = addr.type() == UnixAddressType.UNIX;
         String place = unix ? addr.path() : addr.str();

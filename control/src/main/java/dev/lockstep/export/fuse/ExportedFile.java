@@ -1,5 +1,7 @@
 package dev.lockstep.export.fuse;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
@@ -18,8 +20,6 @@ import org.slf4j.LoggerFactory;
 /// A disk with the behaviour of a regular file. Thread-safe.
 final class ExportedFile {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
-
-    private static final int SECTOR_BYTES = 512;
 
     /// The most that a file writes without blocking.
     private static final int WRITE_NOW_BYTES = 256 << 10;

@@ -1,6 +1,6 @@
 package dev.lockstep.export.vhost;
 
-import static dev.lockstep.export.vhost.DeviceOptions.SECTOR_BYTES;
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static java.lang.foreign.ValueLayout.JAVA_INT_UNALIGNED;
 import static java.lang.foreign.ValueLayout.JAVA_LONG_UNALIGNED;
 

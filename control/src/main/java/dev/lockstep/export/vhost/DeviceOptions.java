@@ -1,5 +1,7 @@
 package dev.lockstep.export.vhost;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 
@@ -12,9 +14,6 @@ import java.nio.ByteOrder;
 public record DeviceOptions(String serial, long blockBytes, long queues) {
     /// The protocol has 8 bits for the number of a queue.
     public static final int QUEUES_MAX = 256;
-
-    /// The unit of virtio's offsets and sizes, whatever the block size.
-    public static final int SECTOR_BYTES = 512;
 
     static final long F_FLUSH = 1L << 9;
 

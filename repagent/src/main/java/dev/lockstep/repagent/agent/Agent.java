@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.agent;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -152,7 +154,7 @@ public final class Agent implements DiskAgent {
         if (volumes.stream().anyMatch(other -> other.name.equals(volume))) {
             throw invalid("the machine already has a volume '%s'", volume);
         }
-        if (disk.size() % Protocol.SECTOR_BYTES != 0) {
+        if (disk.size() % SECTOR_BYTES != 0) {
             throw invalid("cannot protect %s: its size is not a multiple of 512 bytes", disk.description());
         }
         // On reconnecting, the hub starts a new generation, which voids a bitmap file that could not be deleted.

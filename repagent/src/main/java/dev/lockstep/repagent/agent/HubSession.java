@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.agent;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
@@ -225,8 +227,8 @@ final class HubSession implements Closeable {
     }
 
     private void read(RemoteIoReq request) throws IOException {
-        long offset = request.offsetSectors() * Protocol.SECTOR_BYTES;
-        long length = (long) request.sizeSectors() * Protocol.SECTOR_BYTES;
+        long offset = request.offsetSectors() * SECTOR_BYTES;
+        long length = (long) request.sizeSectors() * SECTOR_BYTES;
         Volume volume = volume(request.volumeId(), offset, length);
         Payload payload = Payload.room((int) length);
         try (Hold _ = volume.ranges.shared(offset, length)) {
@@ -248,8 +250,8 @@ final class HubSession implements Closeable {
 
     /// Applies a write of a failback.
     private void write(RemoteIoReq request) throws IOException {
-        long offset = request.offsetSectors() * Protocol.SECTOR_BYTES;
-        long length = (long) request.sizeSectors() * Protocol.SECTOR_BYTES;
+        long offset = request.offsetSectors() * SECTOR_BYTES;
+        long length = (long) request.sizeSectors() * SECTOR_BYTES;
         Volume volume = volume(request.volumeId(), offset, length);
         int status = 0;
         try {
@@ -267,10 +269,10 @@ final class HubSession implements Closeable {
 
     private void compare(HashReq request) throws IOException {
         int bytes = Protocol.CLUSTER_BYTES;
-        if (request.clusterSectors() != bytes / Protocol.SECTOR_BYTES) {
+        if (request.clusterSectors() != bytes / SECTOR_BYTES) {
             throw new IOException("protocol error: the hub requested hashes of clusters that are not 64 KiB");
         }
-        long offset = request.offsetSectors() * Protocol.SECTOR_BYTES;
+        long offset = request.offsetSectors() * SECTOR_BYTES;
         ByteBuffer hashes = request.hashes();
         int count = hashes.remaining() / Protocol.HASH_BYTES;
         Volume volume = volume(request.volumeId(), offset, 1);

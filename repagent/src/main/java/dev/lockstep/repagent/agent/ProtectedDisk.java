@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.agent;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
@@ -9,14 +11,13 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.repagent.Message;
-import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.util.Set;
 
 /// The filter that replicates a guest's writes. A write goes to the disk and is then queued for the hub. The guest
 /// never waits for the network.
 final class ProtectedDisk extends FilterDevice implements Resizable {
-    private static final long SECTOR_MASK = Protocol.SECTOR_BYTES - 1;
+    private static final long SECTOR_MASK = SECTOR_BYTES - 1;
 
     private final Agent agent;
     private final Volume volume;
@@ -85,7 +86,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
     @Override
     public void resize(long bytes) throws BlockException {
         checkUsable();
-        if (bytes < size() || bytes % Protocol.SECTOR_BYTES != 0) {
+        if (bytes < size() || bytes % SECTOR_BYTES != 0) {
             throw new BlockException(
                     Kind.INVALID,
                     "cannot resize volume '%s' from %d to %d bytes: a protected disk can only grow, to a multiple of 512 bytes"
@@ -98,7 +99,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
     @Override
     public void grow(long bytes) throws BlockException {
         checkUsable();
-        volume.disk.grow(Math.ceilDiv(bytes, Protocol.SECTOR_BYTES) * Protocol.SECTOR_BYTES);
+        volume.disk.grow(Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES);
     }
 
     private void checkUsable() throws BlockException {
@@ -207,7 +208,7 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
         long first = (offset + SECTOR_MASK) & ~SECTOR_MASK;
         long last = Math.max(first, (offset + length) & ~SECTOR_MASK);
         if (offset < first) {
-            sendSector(first - Protocol.SECTOR_BYTES);
+            sendSector(first - SECTOR_BYTES);
         }
         if (first < last) {
             outgoing.wrote(
@@ -224,13 +225,13 @@ final class ProtectedDisk extends FilterDevice implements Resizable {
     }
 
     private void sendSector(long offset) {
-        ByteBuffer sector = ByteBuffer.allocate(Protocol.SECTOR_BYTES);
+        ByteBuffer sector = ByteBuffer.allocate(SECTOR_BYTES);
         try {
             child.read(offset, sector);
-            outgoing.wrote(volume, offset, Protocol.SECTOR_BYTES, sector.flip());
+            outgoing.wrote(volume, offset, SECTOR_BYTES, sector.flip());
         } catch (BlockException _) {
             // The guest's write has succeeded. The hub will request the sector.
-            outgoing.markStale(volume, offset, Protocol.SECTOR_BYTES);
+            outgoing.markStale(volume, offset, SECTOR_BYTES);
         }
     }
 

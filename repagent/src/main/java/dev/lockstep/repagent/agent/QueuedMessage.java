@@ -1,9 +1,10 @@
 package dev.lockstep.repagent.agent;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.ProtectedWrite;
 import dev.lockstep.repagent.MessageChannel;
-import dev.lockstep.repagent.Protocol;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -30,8 +31,8 @@ record QueuedMessage(@Nullable Message message, List<Write> writes, Payload payl
 
         /// Returns the message for this write.
         ProtectedWrite message(int status, long number, ByteBuffer data) {
-            int sectors = (int) (length / Protocol.SECTOR_BYTES);
-            return new ProtectedWrite(volume.id, offset / Protocol.SECTOR_BYTES, sectors, status, number, data);
+            int sectors = (int) (length / SECTOR_BYTES);
+            return new ProtectedWrite(volume.id, offset / SECTOR_BYTES, sectors, status, number, data);
         }
     }
 

@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.agent;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -88,8 +90,7 @@ final class ResyncRounds {
             long to = Math.min(wanted.nextClear(from), change);
             long offset = from * Protocol.CLUSTER_BYTES;
             long end = Math.min(volume.size, to * Protocol.CLUSTER_BYTES);
-            ranges.add(new Range(
-                    volume.id, offset / Protocol.SECTOR_BYTES, (end - offset) / Protocol.SECTOR_BYTES, suspect));
+            ranges.add(new Range(volume.id, offset / SECTOR_BYTES, (end - offset) / SECTOR_BYTES, suspect));
             from = wanted.nextSet(to);
         }
     }

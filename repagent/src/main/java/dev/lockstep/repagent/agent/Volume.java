@@ -1,14 +1,16 @@
 package dev.lockstep.repagent.agent;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.block.bitmap.Unconfirmed;
-import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.intent.WriteIntentBitmap;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.repagent.Protocol;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -35,7 +37,7 @@ final class Volume {
 
     volatile WriteIntentBitmap log;
     private final Path logFile;
-    final RangeLock ranges = new RangeLock(Protocol.SECTOR_BYTES);
+    final RangeLock ranges = new RangeLock(SECTOR_BYTES);
 
     /// Serialises the background work on the bitmaps, [#adoptSize] and [#closeLog]. Taken before any range.
     /// Guests never take it.
@@ -94,21 +96,22 @@ final class Volume {
     }
 
     private WriteIntentBitmap openLog(long bytes) throws BlockException {
-        return new WriteIntentBitmap(logFile, WriteIntentFile.open(logFile, bytes), bytes, new WriteIntentBitmap.Listener() {
-            @Override
-            public void disabled(BlockException cause) {
-                LOG.warn(
-                        "cannot write the write-intent bitmap of volume '{}': {}. After a crash the whole volume will be compared",
-                        name,
-                        cause.getMessage());
-                onLogFailure.run();
-            }
+        return new WriteIntentBitmap(
+                logFile, WriteIntentFile.open(logFile, bytes), bytes, new WriteIntentBitmap.Listener() {
+                    @Override
+                    public void disabled(BlockException cause) {
+                        LOG.warn(
+                                "cannot write the write-intent bitmap of volume '{}': {}. After a crash the whole volume will be compared",
+                                name,
+                                cause.getMessage());
+                        onLogFailure.run();
+                    }
 
-            @Override
-            public void notInvalidated(BlockException failure) {
-                LOG.error("{}. Delete the file before the agent starts again", failure.getMessage());
-            }
-        });
+                    @Override
+                    public void notInvalidated(BlockException failure) {
+                        LOG.error("{}. Delete the file before the agent starts again", failure.getMessage());
+                    }
+                });
     }
 
     /// Whether the disk has another size than the hub knows. No point is exact while it has.
@@ -119,7 +122,7 @@ final class Volume {
     /// Whether the disk has a new size that [#adoptSize] can take over.
     boolean hasGrown() {
         long bytes = disk.size();
-        return bytes > size && bytes % Protocol.SECTOR_BYTES == 0;
+        return bytes > size && bytes % SECTOR_BYTES == 0;
     }
 
     /// Extends the bitmaps to a disk that has grown, and marks the new part. Until then, writes to the new
@@ -210,7 +213,7 @@ final class Volume {
 
     /// Returns the size in sectors.
     long sectors() {
-        return size / Protocol.SECTOR_BYTES;
+        return size / SECTOR_BYTES;
     }
 
     /// Reads for the hub, from the snapshot if there is one.

@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
@@ -212,8 +214,8 @@ final class AgentLink {
     private void add(List<VolumeChange> changes, Message message) throws IOException {
         switch (message) {
             case Message.ProtectedWrite write -> {
-                long offset = write.offsetSectors() * Protocol.SECTOR_BYTES;
-                long length = (long) write.sizeSectors() * Protocol.SECTOR_BYTES;
+                long offset = write.offsetSectors() * SECTOR_BYTES;
+                long length = (long) write.sizeSectors() * SECTOR_BYTES;
                 check(write.volumeId(), offset, length);
                 advanceSequence(write.sequence());
                 if (write.status() == 0) {
@@ -225,14 +227,14 @@ final class AgentLink {
                 if (range == null || range.volumeId() != read.volumeId()) {
                     throw new IOException("protocol error: reply to no request, ID " + read.reqId());
                 }
-                long length = range.sizeSectors() * Protocol.SECTOR_BYTES;
+                long length = range.sizeSectors() * SECTOR_BYTES;
                 if (read.data().hasRemaining() && read.data().remaining() != length) {
                     throw new IOException("protocol error: requested %d bytes but received %d"
                             .formatted(length, read.data().remaining()));
                 }
                 advanceSequence(read.sequence());
                 if (read.ioStatus() == 0) {
-                    long offset = range.offsetSectors() * Protocol.SECTOR_BYTES;
+                    long offset = range.offsetSectors() * SECTOR_BYTES;
                     changes.add(new VolumeChange((int) range.volumeId(), offset, length, read.data()));
                 }
             }
@@ -285,10 +287,7 @@ final class AgentLink {
             }
             case Message.StaleRes stale -> {
                 for (Message.Range range : stale.ranges()) {
-                    check(
-                            range.volumeId(),
-                            range.offsetSectors() * Protocol.SECTOR_BYTES,
-                            range.sizeSectors() * Protocol.SECTOR_BYTES);
+                    check(range.volumeId(), range.offsetSectors() * SECTOR_BYTES, range.sizeSectors() * SECTOR_BYTES);
                 }
                 rounds.take(stale);
             }

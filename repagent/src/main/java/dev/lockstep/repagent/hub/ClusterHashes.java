@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.repagent.ClusterHasher;
 import dev.lockstep.repagent.ExtentCursor;
@@ -9,7 +11,7 @@ import java.nio.ByteOrder;
 
 /// Builds `HASH_REQ` data and reads `HASH_RES` data.
 final class ClusterHashes {
-    static final int CLUSTER_SECTORS = Protocol.CLUSTER_BYTES / Protocol.SECTOR_BYTES;
+    static final int CLUSTER_SECTORS = Protocol.CLUSTER_BYTES / SECTOR_BYTES;
 
     private ClusterHashes() {}
 

@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.graph.Gate;
@@ -103,7 +105,7 @@ final class Failback {
         channel.write(new Message.HashReq(
                 ++lastRequest,
                 volume,
-                offset / Protocol.SECTOR_BYTES,
+                offset / SECTOR_BYTES,
                 ClusterHashes.CLUSTER_SECTORS,
                 ClusterHashes.of(
                         gate::read, gate::extents, offset, Math.min(count * CLUSTER_BYTES, disk.size() - offset))));
@@ -173,7 +175,7 @@ final class Failback {
 
     private void write(int volume, long offset, int length, ByteBuffer data) throws IOException {
         channel.write(new Message.RemoteIoReq(
-                ++lastRequest, length / Protocol.SECTOR_BYTES, volume, offset / Protocol.SECTOR_BYTES, false, data));
+                ++lastRequest, length / SECTOR_BYTES, volume, offset / SECTOR_BYTES, false, data));
         if (!(awaitReply() instanceof Message.RemoteIoRes written)) {
             throw unexpectedMessage();
         }

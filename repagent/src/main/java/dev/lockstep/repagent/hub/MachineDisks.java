@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Closing;
@@ -89,7 +91,7 @@ final class MachineDisks implements Closeable {
     private static List<Integer> merge(List<Message.Volume> reported, List<Volume> volumes) throws IOException {
         List<Integer> numbers = new ArrayList<>();
         for (Message.Volume volume : reported) {
-            long bytes = Math.multiplyExact(volume.sizeSectors(), Protocol.SECTOR_BYTES);
+            long bytes = Math.multiplyExact(volume.sizeSectors(), SECTOR_BYTES);
             int number = volumes.stream().map(Volume::name).toList().indexOf(volume.name());
             if (!Protocol.NAME.matcher(volume.name()).matches()) {
                 throw new IOException("invalid volume name '%s'".formatted(volume.name()));
@@ -131,8 +133,8 @@ final class MachineDisks implements Closeable {
             }
         }
         return reported.stream()
-                .allMatch(each ->
-                        record.volumes().contains(new Volume(each.name(), each.sizeSectors() * Protocol.SECTOR_BYTES)));
+                .allMatch(
+                        each -> record.volumes().contains(new Volume(each.name(), each.sizeSectors() * SECTOR_BYTES)));
     }
 
     private void openImages(List<Volume> volumes) throws IOException {

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockDevice;
@@ -28,9 +29,6 @@ final class OpenSegment implements Segment, Closeable {
     /// The most data in one entry. A read verifies a whole entry, and damage costs a whole entry. Earlier
     /// releases wrote entries of up to [#SAVED_BYTES_MAX].
     private static final int ENTRY_BYTES_MAX = 64 << 10;
-
-    /// The size of a sealed file is a multiple of this.
-    private static final long SECTOR_BYTES = 512;
 
     private final MachineDirectory directory;
     private final Span span;

@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.repagent.Message.Range;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
@@ -65,6 +67,6 @@ final class RecentWriteSamples {
     private static Range cluster(int volume, long at, List<Volume> volumes) {
         long offset = at / Protocol.CLUSTER_BYTES * Protocol.CLUSTER_BYTES;
         long length = Math.min(Protocol.CLUSTER_BYTES, volumes.get(volume).bytes() - offset);
-        return new Range(volume, offset / Protocol.SECTOR_BYTES, length / Protocol.SECTOR_BYTES, false);
+        return new Range(volume, offset / SECTOR_BYTES, length / SECTOR_BYTES, false);
     }
 }

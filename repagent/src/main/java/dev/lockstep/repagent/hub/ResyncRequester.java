@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Range;
@@ -17,9 +19,9 @@ import org.jspecify.annotations.Nullable;
 /// The hub's side of a resync: requests stale ranges in rounds until none are left. Used only by the thread that
 /// applies the agent's messages.
 final class ResyncRequester {
-    private static final int READ_SECTORS = (1 << 20) / Protocol.SECTOR_BYTES;
-    private static final int COMPARED_SECTORS = (16 << 20) / Protocol.SECTOR_BYTES;
-    private static final int ASKED_SECTORS_MAX = Protocol.DATA_BYTES_MAX / Protocol.SECTOR_BYTES;
+    private static final int READ_SECTORS = (1 << 20) / SECTOR_BYTES;
+    private static final int COMPARED_SECTORS = (16 << 20) / SECTOR_BYTES;
+    private static final int ASKED_SECTORS_MAX = Protocol.DATA_BYTES_MAX / SECTOR_BYTES;
 
     /// The most damaged ranges that are requested at a time.
     private static final int REPAIRS_MAX = 4096;
@@ -80,10 +82,7 @@ final class ResyncRequester {
             long end = Math.ceilDiv(damaged.nextClear(at) * SavedRun.CLUSTER_BYTES, Protocol.CLUSTER_BYTES)
                     * Protocol.CLUSTER_BYTES;
             toRead.add(new Range(
-                    volume,
-                    offset / Protocol.SECTOR_BYTES,
-                    (Math.min(end, image.size()) - offset) / Protocol.SECTOR_BYTES,
-                    false));
+                    volume, offset / SECTOR_BYTES, (Math.min(end, image.size()) - offset) / SECTOR_BYTES, false));
             at = damaged.nextSet(end / SavedRun.CLUSTER_BYTES);
         }
     }
@@ -160,8 +159,8 @@ final class ResyncRequester {
         ByteBuffer hashes = ClusterHashes.of(
                 image::readUnchecked,
                 image::extents,
-                range.offsetSectors() * Protocol.SECTOR_BYTES,
-                range.sizeSectors() * Protocol.SECTOR_BYTES);
+                range.offsetSectors() * SECTOR_BYTES,
+                range.sizeSectors() * SECTOR_BYTES);
         channel.write(new Message.HashReq(
                 request(range), range.volumeId(), range.offsetSectors(), ClusterHashes.CLUSTER_SECTORS, hashes));
     }

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
@@ -24,7 +25,7 @@ import org.jspecify.annotations.Nullable;
 /// is never torn. Afterwards the child holds the surviving data and every request to this device fails.
 public final class CrashDevice implements BlockDevice {
     /// The unit of atomic writes.
-    public static final int SECTOR_BYTES = 512;
+    public static final int SECTOR_BYTES = Units.SECTOR_BYTES;
 
     /// The limit for cached data: 64 MiB. Like a real cache, this one writes back when it is full.
     private static final int VERSIONS_MAX = (64 << 20) / SECTOR_BYTES;

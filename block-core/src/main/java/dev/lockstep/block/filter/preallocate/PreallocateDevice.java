@@ -1,5 +1,7 @@
 package dev.lockstep.block.filter.preallocate;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
@@ -12,9 +14,6 @@ import java.util.function.Supplier;
 
 /// A filter that grows its file beyond the requested size.
 final class PreallocateDevice extends FilterDevice implements Resizable, Claimable {
-    /// Every file size is a multiple of this.
-    static final int SECTOR_BYTES = 512;
-
     private final Gate file;
     private final long extraBytes;
     private final long alignBytes;

@@ -1,5 +1,7 @@
 package dev.lockstep.block.filter.preallocate;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
@@ -20,14 +22,14 @@ public final class PreallocateOpener {
         Edge file = options.child("file");
         long extra = options.bytes("prealloc-size", EXTRA_BYTES);
         long align = options.bytes("prealloc-align", ALIGN_BYTES);
-        if (align <= 0 || align % PreallocateDevice.SECTOR_BYTES != 0 || align > BYTES_MAX || extra > BYTES_MAX) {
+        if (align <= 0 || align % SECTOR_BYTES != 0 || align > BYTES_MAX || extra > BYTES_MAX) {
             throw options.invalid("'%s' is %d and '%s' is %d: write a multiple of %d, and neither more than 4 PiB"
                     .formatted(
                             options.whole("prealloc-align"),
                             align,
                             options.whole("prealloc-size"),
                             extra,
-                            PreallocateDevice.SECTOR_BYTES));
+                            SECTOR_BYTES));
         }
         return () -> new PreallocateDevice(file.gate(), extra, align);
     }

@@ -1,5 +1,7 @@
 package dev.lockstep.block.filter.salvage;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -12,8 +14,6 @@ import java.util.function.Consumer;
 
 /// A filter that returns zeroes for unreadable sectors.
 public final class SalvageDevice extends FilterDevice {
-    private static final int SECTOR_BYTES = 512;
-
     private final Consumer<String> losses;
 
     /// Creates the filter.

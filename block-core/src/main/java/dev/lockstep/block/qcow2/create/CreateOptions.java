@@ -1,5 +1,7 @@
 package dev.lockstep.block.qcow2.create;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.luks.LuksLock;
@@ -38,14 +40,11 @@ public record CreateOptions(
         boolean dataFileRaw,
         Preallocation preallocation,
         @Nullable LuksLock lock) {
-
     /// 64 KiB.
     public static final int CLUSTER_SIZE_DEFAULT = 64 << 10;
 
     /// Up to 65535 references to a cluster.
     public static final int REFCOUNT_BITS_DEFAULT = 16;
-
-    private static final int SECTOR_BYTES = 512;
 
     /// Rounds the size. The options are validated when the image is created.
     public CreateOptions {

@@ -1,11 +1,11 @@
 package dev.lockstep.block.qcow2.layout;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import java.nio.ByteBuffer;
 
 /// The range `[start, end)` that a header occupies beyond the first sector.
 public record HeaderSpace(int start, int end) {
-    private static final int SECTOR_BYTES = 512;
-
     /// Returns the range of a valid header.
     static HeaderSpace of(ByteBuffer head) {
         int extensions = extensionsEnd(head);

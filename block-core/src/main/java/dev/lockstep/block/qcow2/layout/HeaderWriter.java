@@ -1,5 +1,7 @@
 package dev.lockstep.block.qcow2.layout;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import java.nio.BufferOverflowException;
@@ -9,8 +11,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Encodes a header: its fields, extensions and backing file name.
 final class HeaderWriter {
-    private static final int SECTOR_BYTES = 512;
-
     /// The smallest cluster that holds two long names and everything else.
     private static final int SUFFICIENT_CLUSTER_BYTES = 4096;
 

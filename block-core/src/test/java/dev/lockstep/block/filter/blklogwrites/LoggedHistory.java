@@ -1,5 +1,7 @@
 package dev.lockstep.block.filter.blklogwrites;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.GuestHistory;
@@ -16,8 +18,6 @@ import java.util.Random;
 /// Runs a guest workload on an image whose file is logged, and checks the image after a power failure at each
 /// log entry. The log's length serves as the clock.
 public final class LoggedHistory {
-    private static final int SECTOR_BYTES = 512;
-
     private final Random random;
     private final Path log;
     private final int diskBytes;

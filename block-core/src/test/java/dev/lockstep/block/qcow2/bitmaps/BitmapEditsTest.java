@@ -1,5 +1,6 @@
 package dev.lockstep.block.qcow2.bitmaps;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -41,9 +42,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Applies the same bitmap edits with Lockstep and with qemu-img to two identical images, and compares the results.
 @NeedsPeers
 class BitmapEditsTest {
-
     private static final List<String> NAMES = List.of("a", "b", "c", "\u00e4\u00f6");
-    private static final int SECTOR_BYTES = 512;
 
     @TempDir(factory = MemoryTempDir.class)
     private Path directory;

@@ -1,5 +1,6 @@
 package dev.lockstep.block.qcow2.create;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -258,11 +259,11 @@ class Qcow2CreatorTest {
 
     /// Whether the file contains only remnants of its old contents.
     private static boolean isRemainder(byte[] found, byte[] old) {
-        for (int at = 0; at < found.length; at += RecordingDevice.SECTOR_BYTES) {
-            int end = at + RecordingDevice.SECTOR_BYTES;
+        for (int at = 0; at < found.length; at += SECTOR_BYTES) {
+            int end = at + SECTOR_BYTES;
             byte[] sector = Arrays.copyOfRange(found, at, end);
             if (!Arrays.equals(sector, Arrays.copyOfRange(old, at, end))
-                    && !Arrays.equals(sector, new byte[RecordingDevice.SECTOR_BYTES])) {
+                    && !Arrays.equals(sector, new byte[SECTOR_BYTES])) {
                 return false;
             }
         }

@@ -1,5 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdProtocol;
@@ -20,9 +22,6 @@ public final class ZeroRuns {
     /// The granularity of holes in a read reply, except at its end. It makes a hole's header negligible and keeps
     /// the number of chunks small.
     public static final int PIECE_BYTES = 64 << 10;
-
-    /// The unit of holes within a read of at most one piece.
-    private static final int SECTOR_BYTES = 512;
 
     private static final ByteBuffer ZEROES =
             ByteBuffer.allocateDirect(PIECE_BYTES).asReadOnlyBuffer();
