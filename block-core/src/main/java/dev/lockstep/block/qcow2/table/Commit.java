@@ -1,5 +1,6 @@
 package dev.lockstep.block.qcow2.table;
 
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.format.HostFile;
@@ -24,10 +25,11 @@ import org.jspecify.annotations.Nullable;
 /// A commit covers the changes made before it began. At most one runs at a time, and all callers that
 /// arrive meanwhile share the next one.
 final class Commit {
-    /// Guards: `began`, `ended`, `failure`. The condition `changed` signals the end of a commit.
-    private final ReentrantLock lock = new ReentrantLock();
+    private final Flusher flusher = Flusher.retrying(() -> {
+        commit();
+        return null;
+    });
 
-    private final Condition changed = lock.newCondition();
     private final Geometry geometry;
     private final HostFile file;
     private final ImageHeader header;
@@ -37,9 +39,6 @@ final class Commit {
     private final Epochs epochs;
     private final @Nullable HostFile dataFile;
     private final FreeSpace space;
-    private long began;
-    private long ended;
-    private @Nullable BlockException failure;
     private volatile boolean settled;
 
     /// Clusters that are durably unmapped but may still be used by older requests. Accessed only by the
@@ -79,24 +78,7 @@ final class Commit {
 
     /// Returns when all earlier changes are durable.
     void run() throws BlockException {
-        lock.lock();
-        try {
-            long awaited = began + 1;
-            while (ended < awaited) {
-                if (began == ended) {
-                    runNext();
-                } else {
-                    changed.awaitUninterruptibly();
-                }
-            }
-            // A later commit that has finished meanwhile covers this one too, and supplies its result.
-            BlockException cause = failure;
-            if (cause != null) {
-                throw cause.again();
-            }
-        } finally {
-            lock.unlock();
-        }
+        flusher.flush();
     }
 
     /// Returns whether the last commit had nothing to do, so that another one is unnecessary.
@@ -113,24 +95,6 @@ final class Commit {
             boolean _ = writeAllRefcounts();
             file.sync();
             header.mark(Feature.DIRTY, false);
-        }
-    }
-
-    /// Runs one commit for all waiters. Called with the lock held, and releases it meanwhile.
-    private void runNext() {
-        began++;
-        lock.unlock();
-        @Nullable BlockException outcome = new BlockException(Kind.IO, "a metadata commit ended abnormally");
-        try {
-            commit();
-            outcome = null;
-        } catch (BlockException e) {
-            outcome = e;
-        } finally {
-            lock.lock();
-            failure = outcome;
-            ended = began;
-            changed.signalAll();
         }
     }
 
