@@ -1,6 +1,5 @@
 package dev.lockstep.cli.demo;
 
-import dev.lockstep.cli.Main;
 import dev.lockstep.cli.server.ServerProcess;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -22,6 +21,8 @@ import java.util.stream.Stream;
 /// The demo's temporary directory, child processes and output. The directory and the processes are removed when
 /// the stage is closed or this process exits.
 final class DemoStage implements AutoCloseable {
+    private static final String MAIN_CLASS = "dev.lockstep.cli.Main";
+
     private static final long START_LIMIT_SECONDS = 60;
     private static final long END_LIMIT_SECONDS = 60;
     private static final double NANOS_PER_SECOND = 1e9;
@@ -163,7 +164,7 @@ final class DemoStage implements AutoCloseable {
         }
         command.add(Path.of(System.getProperty("java.home"), "bin", "java").toString());
         command.addAll(ManagementFactory.getRuntimeMXBean().getInputArguments());
-        command.addAll(List.of("-cp", System.getProperty("java.class.path"), Main.class.getName()));
+        command.addAll(List.of("-cp", System.getProperty("java.class.path"), MAIN_CLASS));
         command.addAll(List.of(arguments));
         return command;
     }

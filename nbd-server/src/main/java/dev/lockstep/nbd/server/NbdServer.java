@@ -6,7 +6,6 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.nbd.SocketFile;
-import dev.lockstep.nbd.server.transmission.Faults;
 import io.netty.bootstrap.ServerBootstrap;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelFuture;
@@ -67,7 +66,7 @@ public final class NbdServer implements AutoCloseable {
     private final ServerOptions options;
     private final Transport transport;
     private final AtomicLong heldBytes = new AtomicLong();
-    private final Faults faults = new Faults();
+    private final FaultInjector faults = new FaultInjector();
     private final Queue<String> complaints = new ConcurrentLinkedQueue<>();
     private final Set<Connection> connections = ConcurrentHashMap.newKeySet();
 
@@ -303,7 +302,7 @@ public final class NbdServer implements AutoCloseable {
         return exports;
     }
 
-    Faults faults() {
+    FaultInjector faults() {
         return faults;
     }
 

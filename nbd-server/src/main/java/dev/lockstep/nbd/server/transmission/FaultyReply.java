@@ -1,7 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
-import dev.lockstep.nbd.server.ServerFault;
-import dev.lockstep.nbd.server.ServerFault.Effect;
+import dev.lockstep.nbd.server.transmission.FaultSource.Reply;
+import dev.lockstep.nbd.server.transmission.FaultSource.Verdict;
 import io.netty.buffer.ByteBuf;
 import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelOutboundHandlerAdapter;
@@ -9,22 +9,22 @@ import io.netty.channel.ChannelPromise;
 
 /// Truncates or corrupts the one reply that passes while this handler is in the pipeline.
 final class FaultyReply extends ChannelOutboundHandlerAdapter {
-    private final Effect effect;
+    private final Verdict fault;
     private int passed;
 
-    private FaultyReply(Effect effect) {
-        this.effect = effect;
+    private FaultyReply(Verdict fault) {
+        this.fault = fault;
     }
 
-    /// Sends a reply with the given effect. Other replies are unaffected, except that none follows a truncated one.
-    static void send(ChannelHandlerContext context, Outbox outbox, Request request, Effect effect) {
+    /// Sends a reply with the given fault. Other replies are unaffected, except that none follows a truncated one.
+    static void send(ChannelHandlerContext context, Outbox outbox, Request request, Verdict fault) {
         outbox.flush();
-        FaultyReply spoiler = new FaultyReply(effect);
+        FaultyReply spoiler = new FaultyReply(fault);
         context.pipeline().addBefore(context.name(), null, spoiler);
         request.answer(outbox);
         outbox.flush();
         context.pipeline().remove(spoiler);
-        if (effect instanceof ServerFault.Cut) {
+        if (fault.reply() == Reply.TRUNCATED) {
             context.close();
         }
     }
@@ -38,17 +38,12 @@ final class FaultyReply extends ChannelOutboundHandlerAdapter {
         int before = passed;
         int length = bytes.readableBytes();
         passed += length;
-        switch (effect) {
-            case ServerFault.Cut(int end) ->
-                bytes.writerIndex(bytes.readerIndex() + Math.clamp((long) end - before, 0, length));
-            case ServerFault.Corrupt(int position) -> {
-                int at = position - before;
-                if (at >= 0 && at < length) {
-                    int index = bytes.readerIndex() + at;
-                    bytes.setByte(index, ~bytes.getByte(index));
-                }
-            }
-            case ServerFault.Nothing _, ServerFault.Refuse _, ServerFault.Drop _ -> {}
+        long at = (long) fault.argument() - before;
+        if (fault.reply() == Reply.TRUNCATED) {
+            bytes.writerIndex(bytes.readerIndex() + Math.clamp(at, 0, length));
+        } else if (at >= 0 && at < length) {
+            int index = bytes.readerIndex() + (int) at;
+            bytes.setByte(index, ~bytes.getByte(index));
         }
         return bytes;
     }

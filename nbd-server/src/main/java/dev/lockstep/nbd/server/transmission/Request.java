@@ -21,7 +21,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.ContextSelection.Selected;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
-import dev.lockstep.nbd.server.ServerFault;
 import io.netty.buffer.ByteBuf;
 import java.util.EnumSet;
 import java.util.List;
@@ -72,7 +71,7 @@ final class Request implements Runnable {
     final long cost;
 
     /// The injected fault, or null.
-    final Faults.@Nullable Verdict verdict;
+    final FaultSource.@Nullable Verdict verdict;
 
     final long origin;
     final long offset;
@@ -103,7 +102,7 @@ final class Request implements Runnable {
             RequestHeader header,
             List<Selected> contexts,
             long cost,
-            Faults.@Nullable Verdict verdict,
+            FaultSource.@Nullable Verdict verdict,
             @Nullable ByteBuf buffer,
             Owner owner) {
         this.type = header.type;
@@ -216,14 +215,14 @@ final class Request implements Runnable {
         }
     }
 
-    private void execute(Faults.Verdict fault) throws BlockException {
-        fault.await();
+    private void execute(FaultSource.Verdict fault) throws BlockException {
+        fault.delay().run();
         if (fault.reachesDevice()) {
             execute();
         }
-        if (fault.effect() instanceof ServerFault.Refuse(int injected)) {
+        if (fault.reply() == FaultSource.Reply.ERROR) {
             at = Replies.NOWHERE;
-            fail(injected, "injected fault");
+            fail(fault.argument(), "injected fault");
         }
     }
 

@@ -1,11 +1,12 @@
 package dev.lockstep.nbd.server.transmission;
 
+import java.util.function.Consumer;
+import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
-import dev.lockstep.nbd.server.ServerFault;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import io.netty.channel.Channel;
@@ -38,7 +39,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final Outbox outbox;
     private final Allowance allowance;
     private final InlineIo inline;
-    private final Faults faults;
+    private final FaultSource faults;
     private final String exportName;
     private final Turns turns;
 
@@ -51,7 +52,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private boolean decoding;
 
     /// The fault that is injected into the current request.
-    private Faults.@Nullable Verdict verdict;
+    private FaultSource.@Nullable Verdict verdict;
 
     private final CompletedRequests finished = new CompletedRequests();
     private final Runnable drain = this::drain;
@@ -86,9 +87,18 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this(connection, channel, agreed, agreed.export().root(), serverBytes, faults);
     }
 
-    /// @param serverBytes the bytes held by the requests of all connections of the server
+    /// @deprecated connections are created by `NbdServer`
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
     public TransmissionHandler(
             Client connection, Channel channel, Transmission agreed, Gate gate, AtomicLong serverBytes, Faults faults) {
+        this(connection, channel, agreed, gate, serverBytes, (FaultSource) faults);
+    }
+
+    /// @param serverBytes the bytes held by the requests of all connections of the server
+    /// @hidden
+    public TransmissionHandler(
+            Client connection, Channel channel, Transmission agreed, Gate gate, AtomicLong serverBytes, FaultSource faults) {
         this.connection = connection;
         this.channel = channel;
         this.gate = gate;
@@ -272,19 +282,27 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 return false;
             }
             case REFUSED -> {
-                faults.report(exportName, header);
+                report();
                 return true;
             }
             case GARBAGE -> {
                 connection.drop(decoder.garbage());
                 return false;
             }
-            case TAKEN -> faults.report(exportName, header);
+            case TAKEN -> report();
         }
         decoding = true;
-        verdict = faults.decide(header);
+        verdict = faults.decide(header.type, header.offset, header.length);
         expectLargePayload = inline.leavesPayload(header);
         return accept(bytes);
+    }
+
+    private void report() {
+        Consumer<ReceivedRequest> observer = faults.observer();
+        if (observer != null) {
+            observer.accept(new ReceivedRequest(
+                    exportName, ReceivedRequest.Command.of(header.type), header.origin, header.length, header.flags));
+        }
     }
 
     private boolean accept(ByteBuf bytes) {
@@ -413,7 +431,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             } else if (request.verdict == null) {
                 request.answer(outbox);
             } else {
-                replyWithFault(request, request.verdict.effect());
+                replyWithFault(request, request.verdict);
             }
             request = following;
         }
@@ -421,16 +439,16 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         checkEnd();
     }
 
-    private void replyWithFault(Request request, ServerFault.Effect effect) {
-        switch (effect) {
-            case ServerFault.Drop _ -> {
+    private void replyWithFault(Request request, FaultSource.Verdict fault) {
+        switch (fault.reply()) {
+            case DROPPED -> {
                 request.discard();
                 allowance.release(request.cost);
                 channel.close();
             }
-            case ServerFault.Cut _, ServerFault.Corrupt _ ->
-                FaultyReply.send(channel.pipeline().context(this), outbox, request, effect);
-            case ServerFault.Nothing _, ServerFault.Refuse _ -> request.answer(outbox);
+            case TRUNCATED, CORRUPTED ->
+                FaultyReply.send(channel.pipeline().context(this), outbox, request, fault);
+            case NORMAL, ERROR -> request.answer(outbox);
         }
     }
 
