@@ -113,15 +113,23 @@ public interface BlockDevice extends Closeable {
     /// Reads without copying, by splicing the pages of the range into a pipe, if that is possible
     /// without blocking. The pipe's reader may see later writes to the device.
     ///
-    /// @param length at most [PagePipe#LENT_BYTES_MAX]
+    /// @param length at most [PagePipe#SPLICE_BYTES_MAX]
     /// @return false if the range was not read; the pipe is then unusable unless its contents are unchanged
+    default boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
+        return lendNow(offset, length, pipe);
+    }
+
+    /// The former name of [#spliceReadNow], which calls it by default.
+    ///
+    /// @deprecated call or override [#spliceReadNow]
+    @Deprecated
     default boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
         return false;
     }
 
     /// Writes up to `length` bytes from a pipe, like [#write] without flags, if that is possible without blocking.
     ///
-    /// @param length at most [PagePipe#LENT_BYTES_MAX]
+    /// @param length at most [PagePipe#SPLICE_BYTES_MAX]
     /// @return the number of bytes that were written and removed from the pipe, which may be 0
     default int storeNow(long offset, int length, PagePipe pipe) throws BlockException {
         return 0;

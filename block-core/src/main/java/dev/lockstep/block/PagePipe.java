@@ -15,11 +15,15 @@ import org.jspecify.annotations.Nullable;
 /// isolates its readers from writes.
 public final class PagePipe implements Closeable {
     /// The largest transfer, in bytes. Finding and splicing that many pages takes about 30 us.
-    public static final int LENT_BYTES_MAX = 256 << 10;
+    public static final int SPLICE_BYTES_MAX = 256 << 10;
+
+    /// @deprecated use [#SPLICE_BYTES_MAX]
+    @Deprecated
+    public static final int LENT_BYTES_MAX = SPLICE_BYTES_MAX;
 
     /// A slot for each page, one for the preceding header and one for an unaligned start, rounded up to a power of
     /// two.
-    private static final int CAPACITY_BYTES = 2 * LENT_BYTES_MAX;
+    private static final int CAPACITY_BYTES = 2 * SPLICE_BYTES_MAX;
 
     private static final int O_NONBLOCK = 04000;
     private static final int O_CLOEXEC = 02000000;
@@ -92,9 +96,9 @@ public final class PagePipe implements Closeable {
 
     /// Splices `[offset, offset + length)` of a file into the pipe. Blocks if the pages are not cached.
     ///
-    /// @param length at most [#LENT_BYTES_MAX]
+    /// @param length at most [#SPLICE_BYTES_MAX]
     /// @return false if the transfer was short; the pipe is then unusable
-    public boolean lend(int fd, long offset, int length) {
+    public boolean spliceFrom(int fd, long offset, int length) {
         memory.putLong(OFFSET, offset);
         long from = errno.address() + OFFSET;
         return gained(SPLICE.call(errno, fd, from, in, 0, length, SPLICE_F_NONBLOCK)) == length;
@@ -145,5 +149,12 @@ public final class PagePipe implements Closeable {
     public void close() {
         int _ = Libc.call("close", in);
         int _ = Libc.call("close", out);
+    }
+
+    /// @deprecated use [#spliceFrom]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public boolean lend(int file, long offset, int length) {
+        return spliceFrom(file, offset, length);
     }
 }

@@ -95,28 +95,28 @@ final class StartCaches {
 
     private final Path target;
     private final List<String> options;
-    private final Path folder;
+    private final Path workDirectory;
 
-    private StartCaches(Path target, List<String> options, Path folder) {
+    private StartCaches(Path target, List<String> options, Path workDirectory) {
         this.target = target;
         this.options = options;
-        this.folder = folder;
+        this.workDirectory = workDirectory;
     }
 
     /// Builds the caches.
     public static void main(String[] arguments) throws IOException, InterruptedException {
         List<String> given = List.of(arguments);
         Path target = Path.of(given.getFirst()).toAbsolutePath();
-        Path folder = Files.createTempDirectory("lockstep-rehearsal");
+        Path workDirectory = Files.createTempDirectory("lockstep-rehearsal");
         try {
-            new StartCaches(target, given.subList(1, given.size()), folder).make();
+            new StartCaches(target, given.subList(1, given.size()), workDirectory).make();
         } finally {
-            try (DirectoryStream<Path> left = Files.newDirectoryStream(folder)) {
+            try (DirectoryStream<Path> left = Files.newDirectoryStream(workDirectory)) {
                 for (Path file : left) {
                     Files.delete(file);
                 }
             }
-            Files.delete(folder);
+            Files.delete(workDirectory);
         }
     }
 
@@ -159,7 +159,7 @@ final class StartCaches {
     }
 
     private void makeDisk(String name) throws IOException {
-        try (RandomAccessFile disk = new RandomAccessFile(folder.resolve(name).toFile(), "rw")) {
+        try (RandomAccessFile disk = new RandomAccessFile(workDirectory.resolve(name).toFile(), "rw")) {
             disk.setLength(DISK_BYTES);
             disk.write("Not empty.".getBytes(StandardCharsets.UTF_8));
         }
@@ -169,7 +169,7 @@ final class StartCaches {
     private boolean listens(Process server, String socket) {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(LIMIT_SECONDS);
         while (System.nanoTime() < deadline && server.isAlive()) {
-            if (Files.exists(folder.resolve(socket))) {
+            if (Files.exists(workDirectory.resolve(socket))) {
                 return true;
             }
             LockSupport.parkNanos(POLL_NANOS);
@@ -192,7 +192,7 @@ final class StartCaches {
         line.addAll(commands);
         File log = target.resolve(name + ".log").toFile();
         return new ProcessBuilder(line)
-                .directory(folder.toFile())
+                .directory(workDirectory.toFile())
                 .redirectErrorStream(true)
                 .redirectOutput(log)
                 .start();

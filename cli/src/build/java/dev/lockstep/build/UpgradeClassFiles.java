@@ -31,7 +31,7 @@ import java.util.jar.JarOutputStream;
 /// command line. The bytecode stays as it is; the stack maps that newer verifiers want are added.
 ///
 /// The build runs this file as it stands, before the rehearsal: `java UpgradeClassFiles.java
-/// FOLDER`. Jars without such classes are not touched.
+/// DIRECTORY`. Jars without such classes are not touched.
 final class UpgradeClassFiles {
     /// The first version with stack maps.
     private static final int FIRST_CACHED = 50;
@@ -47,7 +47,7 @@ final class UpgradeClassFiles {
                 ClassFile.ClassHierarchyResolverOption.of(ClassHierarchyResolver.ofResourceParsing(jar)));
     }
 
-    /// Upgrades the jars of a folder.
+    /// Upgrades the jars of a directory.
     public static void main(String[] arguments) throws IOException {
         try (DirectoryStream<Path> jars = Files.newDirectoryStream(Path.of(arguments[0]), "*.jar")) {
             for (Path jar : jars) {

@@ -133,12 +133,12 @@ public final class Monitors {
                         options.text("host"),
                         (int) options.number("port", 0, PORT_MAX, 0),
                         options.has("to") ? options.number("to", 0, PORT_MAX, 0) : null,
-                        options.has("ipv4") ? options.truth("ipv4", true) : null,
-                        options.has("ipv6") ? options.truth("ipv6", true) : null,
+                        options.has("ipv4") ? options.bool("ipv4", true) : null,
+                        options.has("ipv6") ? options.bool("ipv6", true) : null,
                         false);
         Address address = places.addresses().getFirst();
-        boolean listens = options.truth("server", false);
-        boolean waits = options.truth("wait", listens);
+        boolean listens = options.bool("server", false);
+        boolean waits = options.bool("wait", listens);
         String credentials = options.textOrNull("tls-creds");
         String authorization = options.textOrNull("tls-authz");
         if (!listens) {
@@ -178,7 +178,7 @@ public final class Monitors {
         String _ = options.textOrNull("id");
         Mode _ = options.choice("mode", Mode.class, Mode.CONTROL);
         // Ignored: every reply is one line.
-        boolean _ = options.truth("pretty", false);
+        boolean _ = options.bool("pretty", false);
         options.finish();
         descriptions.computeIfPresent(id, (_, info) -> info.deepCopy().put("frontend-open", true));
         switch (chardevs.get(id)) {

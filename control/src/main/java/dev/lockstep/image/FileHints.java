@@ -13,7 +13,7 @@ import dev.lockstep.block.open.OptionReader;
 @SuppressWarnings("InvalidBlockTag")
 public record FileHints(boolean noCow, long extentBytes) {
     static FileHints read(OptionReader options) throws BlockException {
-        FileHints hints = new FileHints(options.truth("nocow", false), options.bytes("extent_size_hint", 0));
+        FileHints hints = new FileHints(options.bool("nocow", false), options.bytes("extent_size_hint", 0));
         if (hints.extentBytes >= 1L << 32) {
             throw options.invalid("Extent size hint is too large");
         }

@@ -66,7 +66,7 @@ public final class JsonOptions {
             }
             case Option.Text(String text) -> TextNode.valueOf(text);
             case Option.Whole(long number) -> LongNode.valueOf(number);
-            case Option.Truth(boolean truth) -> BooleanNode.valueOf(truth);
+            case Option.Bool bool -> BooleanNode.valueOf(bool.value());
             case Option.Nothing _ -> NullNode.getInstance();
         };
     }
@@ -80,7 +80,7 @@ public final class JsonOptions {
                 json.forEach(item -> items.add(value(item)));
                 yield new Option.Items(items);
             }
-            case BOOLEAN -> new Option.Truth(json.booleanValue());
+            case BOOLEAN -> Option.Bool.of(json.booleanValue());
             case NULL -> new Option.Nothing();
             case NUMBER ->
                 json.canConvertToLong() && json.isIntegralNumber()

@@ -38,7 +38,7 @@ record NewOfFormat(DiskFormat format, long bytes, Map<String, String> settings) 
         }
         return switch (setting.kind()) {
             case TEXT -> options.text(setting.name());
-            case TRUTH -> options.truth(setting.name(), false) ? "on" : "off";
+            case TRUTH -> options.bool(setting.name(), false) ? "on" : "off";
             case SIZE -> Long.toString(options.bytes(setting.name(), 0));
         };
     }

@@ -63,11 +63,11 @@ public record NewQcow2(
                 (int) options.number("refcount_bits", 1, 64, CreateOptions.REFCOUNT_BITS_DEFAULT),
                 backing,
                 backingFormat,
-                options.truth("lazy_refcounts", false),
-                options.truth("extended_l2", false),
+                options.bool("lazy_refcounts", false),
+                options.bool("extended_l2", false),
                 compression == Compression.ZSTD ? CompressionType.ZSTD : CompressionType.DEFLATE,
                 options.textOrNull("data_file"),
-                options.truth("data_file_raw", false),
+                options.bool("data_file_raw", false),
                 options.choice("preallocation", Preallocation.class, Preallocation.OFF),
                 lock == null ? null : lock.lock());
         options.finish();
@@ -76,7 +76,7 @@ public record NewQcow2(
     }
 
     private static @Nullable NewLock lock(OptionReader options, Context below) throws BlockException {
-        if (options.truth("encryption", false)) {
+        if (options.bool("encryption", false)) {
             throw options.invalid("cannot create an image with the legacy AES encryption: use encrypt.format=luks");
         }
         OptionReader encrypt = options.group("encrypt");

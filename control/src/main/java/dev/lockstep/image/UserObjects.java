@@ -269,8 +269,8 @@ public final class UserObjects {
 
     private TlsCredentials x509(OptionReader options) throws BlockException {
         Endpoint endpoint = options.choice("endpoint", Endpoint.class, Endpoint.CLIENT);
-        boolean verify = options.truth("verify-peer", true);
-        boolean sanityCheck = options.truth("sanity-check", true);
+        boolean verify = options.bool("verify-peer", true);
+        boolean sanityCheck = options.bool("sanity-check", true);
         checkPriority(options);
         String password = options.textOrNull("passwordid");
         return TlsCredentials.x509(
@@ -304,7 +304,7 @@ public final class UserObjects {
     /// Reads an authorization list from a JSON file. Changes to the file apply to later clients.
     private static TlsAuthorization listFile(OptionReader options) throws BlockException {
         Path file = Path.of(options.text("filename"));
-        boolean refresh = options.truth("refresh", true);
+        boolean refresh = options.bool("refresh", true);
         ReloadedFiles<TlsAuthorization> list = new ReloadedFiles<>(List.of(file), () -> readList(file));
         try {
             TlsAuthorization first = list.current();

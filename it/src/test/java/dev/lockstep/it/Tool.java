@@ -69,12 +69,12 @@ final class Tool {
     }
 
     /// Runs a command to completion in a directory.
-    static Peer.Result runIn(Path folder, String... arguments) {
+    static Peer.Result runIn(Path workDirectory, String... arguments) {
         try {
             Tool idle = IDLE.pollFirst();
             Tool tool = idle == null ? new Tool() : idle;
             Peer.Result result =
-                    tool.execute(new Request(folder.toAbsolutePath().toString(), List.of(arguments)));
+                    tool.execute(new Request(workDirectory.toAbsolutePath().toString(), List.of(arguments)));
             IDLE.addFirst(tool);
             return result;
         } catch (IOException e) {

@@ -361,8 +361,8 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
             }
             case Found(Export found) -> export = found;
         }
-        boolean heedsSizes = items.contains(NbdProtocol.INFO_BLOCK_SIZE);
-        Transmission granted = transmission(agreed, export, name, heedsSizes ? export.minimumBlockSize() : 1);
+        boolean respectsBlockSizes = items.contains(NbdProtocol.INFO_BLOCK_SIZE);
+        Transmission granted = transmission(agreed, export, name, respectsBlockSizes ? export.minimumBlockSize() : 1);
         List<OptionReply> replies = new ArrayList<>();
         replies.add(new OptionReply.InfoExport(granted.size, granted.flags));
         if (items.contains(NbdProtocol.INFO_NAME)) {
@@ -372,7 +372,7 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
                 && !export.description().isEmpty()) {
             replies.add(new OptionReply.InfoDescription(export.description()));
         }
-        if (heedsSizes) {
+        if (respectsBlockSizes) {
             replies.add(new OptionReply.InfoBlockSize(
                     export.minimumBlockSize(), export.preferredBlockSize(), NbdProtocol.PAYLOAD_BYTES_MAX));
         }

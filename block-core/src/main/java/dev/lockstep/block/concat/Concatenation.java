@@ -108,8 +108,8 @@ public final class Concatenation implements BlockDevice, Located {
     }
 
     @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
-        return now(offset, length, false, (part, from) -> part.lendNow(from, length, pipe));
+    public boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
+        return now(offset, length, false, (part, from) -> part.spliceReadNow(from, length, pipe));
     }
 
     @Override
@@ -176,5 +176,13 @@ public final class Concatenation implements BlockDevice, Located {
         Attempts<BlockException> attempts = new Attempts<>(BlockException.class);
         owned.forEach(device -> attempts.make(device::close));
         attempts.finish();
+    }
+
+    /// @deprecated use [#spliceReadNow]
+    @Deprecated
+    @Override
+    @SuppressWarnings("InlineMeSuggester")
+    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
+        return spliceReadNow(offset, length, pipe);
     }
 }

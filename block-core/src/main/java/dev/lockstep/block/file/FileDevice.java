@@ -189,12 +189,12 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) {
+    public boolean spliceReadNow(long offset, int length, PagePipe pipe) {
         return !cache.direct()
                 && !closed.get()
                 && !syncs.mayBeLost(offset, length)
                 && (file.inMemory() || (file.noWait() && Posix.isCachedNow(file.fd(), offset, length)))
-                && pipe.lend(file.fd(), offset, length);
+                && pipe.spliceFrom(file.fd(), offset, length);
     }
 
     @Override
@@ -530,5 +530,13 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             transfers.writeFully(offset, zeroes, firstPage - offset);
             transfers.writeFully(lastPage, zeroes, end - lastPage);
         }
+    }
+
+    /// @deprecated use [#spliceReadNow]
+    @Deprecated
+    @Override
+    @SuppressWarnings("InlineMeSuggester")
+    public boolean lendNow(long offset, int length, PagePipe pipe) {
+        return spliceReadNow(offset, length, pipe);
     }
 }

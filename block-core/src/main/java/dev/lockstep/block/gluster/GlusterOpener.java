@@ -51,7 +51,7 @@ public final class GlusterOpener {
                 (int) options.number("debug", 0, LOG_LEVEL_MAX, LOG_LEVEL_DEFAULT));
         boolean readOnly = options.common().readOnly();
         CacheMode cache = options.common().cache();
-        GlusterFile.Mode mode = new GlusterFile.Mode(readOnly, options.truth("create", false), cache.direct());
+        GlusterFile.Mode mode = new GlusterFile.Mode(readOnly, options.bool("create", false), cache.direct());
         return () -> LibraryDevice.open(
                 () -> GlusterFile.open(place.text(), volume, place.path(), mode), readOnly, cache == CacheMode.UNSAFE);
     }

@@ -98,9 +98,9 @@ record Child(
         return device.readsAsZeroNow(offset, length);
     }
 
-    boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
+    boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
         checkRange("read", offset, length);
-        return aligned.lendNow(offset, length, pipe);
+        return aligned.spliceReadNow(offset, length, pipe);
     }
 
     void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {

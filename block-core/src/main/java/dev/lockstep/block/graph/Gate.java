@@ -216,13 +216,13 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     }
 
     @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
+    public boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
         Child child = tryEnter();
         if (child == null) {
             return false;
         }
         try {
-            return child.lendNow(offset, length, pipe);
+            return child.spliceReadNow(offset, length, pipe);
         } finally {
             leave();
         }
@@ -525,5 +525,13 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         if (cause != null) {
             throw cause.again();
         }
+    }
+
+    /// @deprecated use [#spliceReadNow]
+    @Deprecated
+    @Override
+    @SuppressWarnings("InlineMeSuggester")
+    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
+        return spliceReadNow(offset, length, pipe);
     }
 }

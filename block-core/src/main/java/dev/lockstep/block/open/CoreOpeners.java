@@ -55,8 +55,8 @@ final class CoreOpeners {
             throw options.invalid("aio=native requires cache.direct=on or --cache=none");
         }
         // These two options apply only to the live migration of a guest.
-        boolean _ = options.truth("drop-cache", true);
-        boolean _ = options.truth("x-check-cache-dropped", false);
+        boolean _ = options.bool("drop-cache", true);
+        boolean _ = options.bool("x-check-cache-dropped", false);
         // Requests are submitted one at a time, which satisfies any maximum.
         long _ = options.number("aio-max-batch", 0, Long.MAX_VALUE, 0);
         FileOptions asked = FileOptions.of(path)
@@ -112,7 +112,7 @@ final class CoreOpeners {
     private static Opener.Opening nothing(NodeOptions options) throws BlockException {
         long size = options.bytes("size", NULL_BYTES);
         Duration latency = Duration.ofNanos(options.number("latency-ns", 0, Long.MAX_VALUE, 0));
-        boolean knownZero = options.truth("read-zeroes", false);
+        boolean knownZero = options.bool("read-zeroes", false);
         return () -> new NullDevice(size, latency, knownZero);
     }
 

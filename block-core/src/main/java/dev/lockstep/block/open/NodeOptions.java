@@ -200,7 +200,7 @@ public final class NodeOptions extends OptionReader {
     private Common readCommon(Inherited inherited) throws BlockException {
         String nodeName = textOrNull("node-name");
         // The registry implements this option for all drivers.
-        boolean _ = truth("auto-read-only", false);
+        boolean _ = bool("auto-read-only", false);
         OptionReader cache = group("cache");
         boolean unmap = switch (textOrNull("discard")) {
             case null -> inherited.unmap();
@@ -216,10 +216,10 @@ public final class NodeOptions extends OptionReader {
         return new Common(
                 nodeName == null ? "" : nodeName,
                 new Inherited(
-                        truth("read-only", inherited.readOnly()),
-                        cache.truth("direct", inherited.direct()),
-                        cache.truth("no-flush", inherited.noFlush()),
-                        truth("force-share", inherited.forceShare()),
+                        bool("read-only", inherited.readOnly()),
+                        cache.bool("direct", inherited.direct()),
+                        cache.bool("no-flush", inherited.noFlush()),
+                        bool("force-share", inherited.forceShare()),
                         unmap,
                         detect,
                         inherited.aio()));

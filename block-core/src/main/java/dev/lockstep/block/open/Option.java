@@ -4,7 +4,7 @@ import java.util.List;
 
 /// A value in an [Options] tree; a subtree is a value too. Command lines provide only strings, so
 /// readers accept `"512"` as a number and `"on"` as a boolean.
-public sealed interface Option permits Option.Text, Option.Whole, Option.Truth, Option.Nothing, Option.Items, Options {
+public sealed interface Option permits Option.Text, Option.Whole, Option.Bool, Option.Nothing, Option.Items, Options {
     /// A string.
     record Text(String value) implements Option {}
 
@@ -12,7 +12,20 @@ public sealed interface Option permits Option.Text, Option.Whole, Option.Truth, 
     record Whole(long value) implements Option {}
 
     /// A boolean.
-    record Truth(boolean value) implements Option {}
+    sealed interface Bool extends Option {
+        /// Returns the option with this value.
+        static Bool of(boolean value) {
+            return new Truth(value);
+        }
+
+        boolean value();
+    }
+
+    /// The only implementation of [Bool].
+    ///
+    /// @deprecated use [Bool]
+    @Deprecated
+    record Truth(boolean value) implements Bool {}
 
     /// An explicit null, which overrides a default: `"backing": null`.
     record Nothing() implements Option {}

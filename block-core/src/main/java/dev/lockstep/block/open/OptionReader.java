@@ -58,7 +58,7 @@ public class OptionReader {
             case null -> null;
             case Option.Text(String value) -> value;
             case Option.Whole(long value) -> Long.toString(value);
-            case Option.Truth(boolean value) -> value ? "on" : "off";
+            case Option.Bool bool -> bool.value() ? "on" : "off";
             case Option.Nothing _, Option.Items _, Options _ ->
                 throw invalid("'%s' must be a single value".formatted(whole(key)));
         };
@@ -84,7 +84,7 @@ public class OptionReader {
     }
 
     /// Returns a boolean, or the default.
-    public final boolean truth(String key, boolean otherwise) throws BlockException {
+    public final boolean bool(String key, boolean otherwise) throws BlockException {
         String text = textOrNull(key);
         return switch (text == null ? "" : text) {
             case "on", "yes", "true", "y" -> true;
@@ -213,5 +213,12 @@ public class OptionReader {
 
     private static String label(Enum<?> constant) {
         return constant.name().toLowerCase(Locale.ROOT).replace('_', '-');
+    }
+
+    /// @deprecated use [#bool]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public final boolean truth(String key, boolean otherwise) throws BlockException {
+        return bool(key, otherwise);
     }
 }

@@ -145,13 +145,13 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
         Qcow2Options defaults = Qcow2Options.DEFAULTS;
         return new Qcow2Options(
                 options.has("lazy-refcounts")
-                        ? options.truth("lazy-refcounts", false) ? LazyRefcounts.ON : LazyRefcounts.OFF
+                        ? options.bool("lazy-refcounts", false) ? LazyRefcounts.ON : LazyRefcounts.OFF
                         : LazyRefcounts.AS_IN_IMAGE,
-                options.truth(
+                options.bool(
                         "pass-discard-request", options.common().inheritable().unmap()),
-                options.truth("pass-discard-snapshot", defaults.passDiscardSnapshot()),
-                options.truth("pass-discard-other", defaults.passDiscardOther()),
-                options.truth("discard-no-unref", defaults.discardNoUnref()),
+                options.bool("pass-discard-snapshot", defaults.passDiscardSnapshot()),
+                options.bool("pass-discard-other", defaults.passDiscardOther()),
+                options.bool("discard-no-unref", defaults.discardNoUnref()),
                 options.bytes("cache-size", Qcow2Options.UNSAID),
                 options.bytes("l2-cache-size", Qcow2Options.UNSAID),
                 options.bytes("l2-cache-entry-size", Qcow2Options.UNSAID),
@@ -169,7 +169,7 @@ record Qcow2Opener(LuksOpener luks) implements Opener {
             OptionReader group = options.group("overlap-check");
             OverlapTemplate _ = group.choice("template", OverlapTemplate.class, OverlapTemplate.CACHED);
             for (String check : OVERLAP_CHECKS) {
-                boolean _ = group.truth(check, true);
+                boolean _ = group.bool(check, true);
             }
         } else {
             OverlapTemplate _ = options.choice("overlap-check", OverlapTemplate.class, OverlapTemplate.CACHED);

@@ -24,13 +24,13 @@ import java.util.function.Consumer;
 public record QuorumOpener(Consumer<QuorumEvent> listener) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {
-        boolean rewrites = options.truth("rewrite-corrupted", false);
+        boolean rewrites = options.bool("rewrite-corrupted", false);
         List<Edge> children = options.children("children", rewrites);
         QuorumOptions how = new QuorumOptions(
                 (int) options.number("vote-threshold", 1, QuorumDevice.CHILDREN_MAX, children.size()),
                 options.choice("read-pattern", QuorumOptions.ReadPattern.class, QuorumOptions.ReadPattern.QUORUM),
                 rewrites,
-                options.truth("blkverify", false));
+                options.bool("blkverify", false));
         if (how.blkverify() && (children.size() != 2 || how.threshold() != 2)) {
             throw options.invalid(
                     "blkverify=on can only be set if there are exactly two files and vote-threshold is 2");

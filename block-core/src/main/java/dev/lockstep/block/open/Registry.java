@@ -104,7 +104,7 @@ public final class Registry {
         Plan node(Options tree, String prefix, Inherited inherited) throws BlockException {
             Plan plan = node(tree, tree, prefix, inherited);
             OptionReader common = new OptionReader("the node", prefix, tree);
-            if (!common.truth("auto-read-only", false) || common.truth("read-only", inherited.readOnly())) {
+            if (!common.bool("auto-read-only", false) || common.bool("read-only", inherited.readOnly())) {
                 return plan;
             }
             return new Plan.OrReadOnly(plan, () -> node(tree.with("read-only", "on"), tree, prefix, inherited));

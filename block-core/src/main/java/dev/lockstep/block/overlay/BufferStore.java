@@ -25,7 +25,7 @@ public interface BufferStore {
 
     /// Returns a source of unnamed sparse files in a directory, which is created if it is missing. They
     /// are never synced.
-    static BufferStore inFolder(Path directory) {
+    static BufferStore inDirectory(Path directory) {
         return (name, size) -> SplitFile.open(size, (_, bytes) -> {
             // Other processes may create a store of the same name in this directory.
             Path path = directory.resolve("%s.%s.buffer".formatted(name, UUID.randomUUID()));
@@ -43,5 +43,12 @@ public interface BufferStore {
                         Kind.IO, "directory %s cannot hold buffers: %s".formatted(directory, FileErrors.reason(e)), e);
             }
         });
+    }
+
+    /// @deprecated use [#inDirectory]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    static BufferStore inFolder(Path directory) {
+        return inDirectory(directory);
     }
 }

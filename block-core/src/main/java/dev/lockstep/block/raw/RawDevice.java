@@ -129,8 +129,8 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
     }
 
     @Override
-    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
-        return file.lendNow(start + offset, length, pipe);
+    public boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
+        return file.spliceReadNow(start + offset, length, pipe);
     }
 
     @Override
@@ -177,5 +177,13 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
 
     private Extent shifted(Extent extent) {
         return new Extent(extent.offset() - start, extent.length(), extent.kind(), extent.depth());
+    }
+
+    /// @deprecated use [#spliceReadNow]
+    @Deprecated
+    @Override
+    @SuppressWarnings("InlineMeSuggester")
+    public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
+        return spliceReadNow(offset, length, pipe);
     }
 }

@@ -52,7 +52,7 @@ public record RbdOpener(Secrets secrets) implements Opener {
         Map<String, String> settings = new HashMap<>();
         settings.put("rbd_cache", Boolean.toString(!options.common().cache().direct()));
         long objectBytes = options.bytes("cluster-size", 0);
-        boolean create = options.truth("create", false);
+        boolean create = options.bool("create", false);
         if (options.has("cluster-size")
                 && (Long.bitCount(objectBytes) != 1
                         || objectBytes < OBJECT_BYTES_MIN

@@ -92,6 +92,7 @@ public final class Page {
         ByteBuffer bytes = ByteBuffer.allocate(BYTES).order(form.order());
         bytes.asLongBuffer().put(words);
         List<ByteBuffer> runs = new ArrayList<>();
+        // Changed entries within one sector are written together: no sector has guest data between two entries.
         int sectorEntries = SECTOR_BYTES / form.bytes();
         for (int next = changed.nextSetBit(0); next >= 0; ) {
             int from = next;

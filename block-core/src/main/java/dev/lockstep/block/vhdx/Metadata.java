@@ -90,7 +90,8 @@ final class Metadata {
             boolean required = (list.u32(at + 24) & 4) != 0;
             items.put(identity(list, at), new Place(region.start() + offset, length, required));
         }
-        return known(list, items, List.of(PARAMETERS, DISK_BYTES, DISK_IDENTITY, LOGICAL_SECTOR_SIZE, PHYSICAL_SECTOR_SIZE));
+        return known(
+                list, items, List.of(PARAMETERS, DISK_BYTES, DISK_IDENTITY, LOGICAL_SECTOR_SIZE, PHYSICAL_SECTOR_SIZE));
     }
 
     private static String identity(Fields list, int at) {

@@ -24,7 +24,7 @@ class BufferStoreTest {
     @Test
     void a_missing_directory_is_created_and_left_empty() throws Exception {
         Path deep = directory.resolve("a/b");
-        BlockDevice store = BufferStore.inFolder(deep).create("hidden", 1 << 20);
+        BlockDevice store = BufferStore.inDirectory(deep).create("hidden", 1 << 20);
         try (var files = Files.list(deep)) {
             assertEquals(List.of(), files.toList());
         }
@@ -35,7 +35,7 @@ class BufferStoreTest {
     @Test
     void an_unusable_directory_is_named_in_the_error() throws Exception {
         Path file = Files.createFile(directory.resolve("file"));
-        BufferStore stores = BufferStore.inFolder(file);
+        BufferStore stores = BufferStore.inDirectory(file);
         BlockDeviceContract.assertKind(Kind.IO, () -> stores.create("hidden", 1 << 20));
     }
 
@@ -75,7 +75,7 @@ class BufferStoreTest {
     class InDirectory extends OverStore {
         @Override
         BufferStore stores() {
-            return BufferStore.inFolder(directory);
+            return BufferStore.inDirectory(directory);
         }
     }
 }

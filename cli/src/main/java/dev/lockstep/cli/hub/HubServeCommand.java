@@ -53,7 +53,7 @@ final class HubServeCommand implements Callable<Integer> {
             paramLabel = "DIR",
             description = "The directory for all replicas and journals. It is created if necessary.")
     @SuppressWarnings("NullAway.Init")
-    private Path folder;
+    private Path directory;
 
     @Option(
             names = "--keep",
@@ -113,7 +113,7 @@ final class HubServeCommand implements Callable<Integer> {
         DiskHealth health = new DiskHealth();
         metrics.serve(
                 (command, arguments) -> command.equals(DiskHealth.COMMAND)
-                        ? health.check(List.of(new DiskHealth.Directory(folder)))
+                        ? health.check(List.of(new DiskHealth.Directory(directory)))
                         : hub.execute(command, arguments),
                 hub::close);
         NbdUri uri = new NbdUri(
@@ -126,7 +126,7 @@ final class HubServeCommand implements Callable<Integer> {
         String host = insecure || tls.isOn() ? Reachable.ANY_IPV4 : "127.0.0.1";
         try {
             return new HubOptions(
-                            folder,
+                            directory,
                             span(keep),
                             space == null ? Long.MAX_VALUE : space.count(),
                             or(listen, host, Protocol.PORT),

@@ -177,9 +177,9 @@ final class AmendCommand implements Callable<Integer> {
                 reader.has("compat") ? NewQcow2.version(reader, reader.text("compat")) : 0,
                 (int) reader.number("refcount_bits", 1, 64, 0),
                 reader.bytes("size", -1),
-                reader.has("lazy_refcounts") ? reader.truth("lazy_refcounts", false) : null,
+                reader.has("lazy_refcounts") ? reader.bool("lazy_refcounts", false) : null,
                 reader.textOrNull("data_file"),
-                reader.has("data_file_raw") ? reader.truth("data_file_raw", false) : null);
+                reader.has("data_file_raw") ? reader.bool("data_file_raw", false) : null);
         reader.finish();
         check(reader, wanted, before);
         return wanted;

@@ -56,7 +56,7 @@ final class JsonOutput {
                 }
                 generator.writeEndArray();
             }
-            case BooleanNode truth -> generator.writeBoolean(truth.booleanValue());
+            case BooleanNode bool -> generator.writeBoolean(bool.booleanValue());
             case NumericNode number -> generator.writeNumber(number.asText());
             default -> generator.writeString(tree.textValue());
         }

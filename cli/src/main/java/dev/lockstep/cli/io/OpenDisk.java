@@ -62,7 +62,7 @@ final class OpenDisk implements Disk {
             }
             if (options.has(Flag.SNAPSHOT)) {
                 String directory = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
-                image.snapshot(BufferStore.inFolder(Path.of(directory)));
+                image.snapshot(BufferStore.inDirectory(Path.of(directory)));
             }
             if (options.writeThrough() && !options.readOnly()) {
                 image.writeThrough();

@@ -173,7 +173,7 @@ final class NbdImage {
         try {
             if (snapshot) {
                 String directory = System.getenv().getOrDefault("TMPDIR", SNAPSHOT_DIRECTORY);
-                image.snapshot(BufferStore.inFolder(Path.of(directory)));
+                image.snapshot(BufferStore.inDirectory(Path.of(directory)));
             }
             if (offset != null && offset.count() > 0) {
                 image.cover(Options.EMPTY.with("driver", "raw").with("offset", new Whole(offset.count())));

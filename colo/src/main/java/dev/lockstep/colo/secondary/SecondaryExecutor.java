@@ -70,7 +70,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
             case null -> null;
             case Buffers.Ram _ -> BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
             case Buffers.Directory directory ->
-                BufferSource.of(settings.decorator().apply(BufferStore.inFolder(directory.path())));
+                BufferSource.of(settings.decorator().apply(BufferStore.inDirectory(directory.path())));
             case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path));
         };
         this.stack = new SecondaryStack(disk, guest, source, settings.limitBytes(), this);

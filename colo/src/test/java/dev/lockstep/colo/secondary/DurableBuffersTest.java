@@ -114,7 +114,11 @@ class DurableBuffersTest implements SecondaryStack.Listener {
             BlockDevice disk = new Concatenation(List.of(new Gate(first), new Gate(second)));
             long last = 2 * half - 4 * KIB;
             try (SecondaryStack stack = new SecondaryStack(
-                    new Gate(disk), new GuestGate(disk), BufferSource.of(BufferStore.inFolder(directory)), MIB, this)) {
+                    new Gate(disk),
+                    new GuestGate(disk),
+                    BufferSource.of(BufferStore.inDirectory(directory)),
+                    MIB,
+                    this)) {
                 stack.requireBuffers().begin(FIRST);
                 write(stack.guest().gate(), last, 4 * KIB, 6);
                 assertArrayEquals(

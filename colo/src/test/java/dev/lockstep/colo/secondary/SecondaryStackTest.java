@@ -227,7 +227,7 @@ class SecondaryStackTest {
     void the_old_buffers_are_kept_if_new_ones_cannot_be_created() throws Exception {
         Path location = directory.resolve("buffers");
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
-        StackHistory run = new StackHistory(disk, BufferStore.inFolder(location), NO_LIMIT, Seeds.next("no swap"));
+        StackHistory run = new StackHistory(disk, BufferStore.inDirectory(location), NO_LIMIT, Seeds.next("no swap"));
         run.run(30, 0);
         Files.move(location, directory.resolve("aside"));
         Files.createFile(location);
@@ -308,7 +308,7 @@ class SecondaryStackTest {
     /// Heap buffers never block, so that the fast paths are taken.
     private BufferSource stores(int history) throws BlockException {
         return switch (history % 4) {
-            case 0 -> BufferSource.of(BufferStore.inFolder(directory.resolve("buffers")));
+            case 0 -> BufferSource.of(BufferStore.inDirectory(directory.resolve("buffers")));
             case 1 -> BufferSource.of(BufferStore.inMemory());
             case 2 -> DurableBuffers.open(new BufferDirectory(directory.resolve("durable" + history)));
             default -> BufferSource.of(MemoryDevice::new);

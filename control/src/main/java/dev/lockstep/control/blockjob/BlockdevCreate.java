@@ -232,7 +232,7 @@ public final class BlockdevCreate {
                 throw new QmpException("Preallocation mode not supported for vdi");
             }
             return options.without("preallocation")
-                    .with("static", new Option.Truth(preallocation == Preallocation.METADATA));
+                    .with("static", Option.Bool.of(preallocation == Preallocation.METADATA));
         }
 
         /// The options that create and open a GlusterFS file or an RBD image.

@@ -336,7 +336,7 @@ public final class ChainCommands {
         try (Change change = graph.change(Drain.TIMEOUT, order)) {
             for (Node node : order) {
                 Options before = nodes.presentAlone(node);
-                Options after = before.without("auto-read-only").with("read-only", new Option.Truth(readOnly));
+                Options after = before.without("auto-read-only").with("read-only", Option.Bool.of(readOnly));
                 NodeCommands.checkFile(nodes.reopen(change, node, before, after), after);
             }
             change.commit();

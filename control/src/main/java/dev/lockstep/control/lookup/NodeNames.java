@@ -378,7 +378,7 @@ public final class NodeNames {
             case Option.Items(var items) ->
                 new Option.Items(items.stream().map(NodeNames::asTexts).toList());
             case Option.Whole(long number) -> new Option.Text(Long.toString(number));
-            case Option.Truth(boolean on) -> new Option.Text(on ? "on" : "off");
+            case Option.Bool bool -> new Option.Text(bool.value() ? "on" : "off");
             case Option.Text _, Option.Nothing _ -> option;
         };
     }

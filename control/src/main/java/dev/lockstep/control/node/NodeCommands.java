@@ -295,7 +295,7 @@ public final class NodeCommands {
     /// Fails if the options ask for a writable node but its file is read-only.
     public static void checkFile(Node node, Options asked) throws BlockException {
         Gate file = node.children().get("file");
-        if (new Option.Truth(false).equals(asked.find("read-only"))
+        if (Option.Bool.of(false).equals(asked.find("read-only"))
                 && file != null
                 && file.capabilities().readOnly()) {
             throw new BlockException(
@@ -350,7 +350,7 @@ public final class NodeCommands {
     public void reopenReadOnly(Node image) {
         try {
             Options before = presentAlone(image);
-            Options after = before.without("auto-read-only").with("read-only", new Option.Truth(true));
+            Options after = before.without("auto-read-only").with("read-only", Option.Bool.of(true));
             try (Change change = graph.change(Drain.TIMEOUT, image)) {
                 Node _ = reopen(change, image, before, after);
                 change.commit();

@@ -165,8 +165,8 @@ public record NodeReport(
     }
 
     private boolean isOn(Node node, String key) {
-        return option(node, key) instanceof Option.Truth(boolean value)
-                ? value
+        return option(node, key) instanceof Option.Bool bool
+                ? bool.value()
                 : text(node, key, "off").equals("on");
     }
 

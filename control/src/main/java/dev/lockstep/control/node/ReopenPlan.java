@@ -249,7 +249,7 @@ final class ReopenPlan {
         return switch (value) {
             case Option.Text(String text) -> text;
             case Option.Whole(long number) -> Long.toString(number);
-            case Option.Truth(boolean truth) -> truth ? "on" : "off";
+            case Option.Bool bool -> bool.value() ? "on" : "off";
             case null, default -> null;
         };
     }

@@ -26,7 +26,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Compiles and runs the Java examples in the library's comments and in the guide to adding a driver.
 ///
-/// An example that declares a class is a test class. Any other is the body of a method with the variable `folder`.
+/// An example that declares a class is a test class. Any other is the body of a method with the variable `directory`.
 @NeedsPeers
 class ExamplesTest {
     private static final Pattern EXAMPLE =
@@ -96,7 +96,7 @@ class ExamplesTest {
         String unit = isTest
                 ? IMPORTS + code
                 : IMPORTS
-                        + "public class Example { public static void run(Path folder) throws Exception {\n"
+                        + "public class Example { public static void run(Path directory) throws Exception {\n"
                         + code
                         + "}}";
         Path classes = Files.createTempDirectory(directory, "classes");

@@ -172,7 +172,7 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         String host = server.text("host");
         long port = server.number("port", 1, PORT_MAX, NbdProtocol.DEFAULT_PORT);
         long _ = server.number("to", port, PORT_MAX, port);
-        if (server.truth("numeric", false) && !isLiteral(host)) {
+        if (server.bool("numeric", false) && !isLiteral(host)) {
             throw server.invalid("'%s' is a host name, but numeric requires an IP address".formatted(host));
         }
         return new Address.Tcp(host, (int) port);
@@ -189,10 +189,10 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
 
     /// As in QEMU, enabling one address family disables the other unless that is also enabled.
     private static Dialer dialer(OptionReader server) throws BlockException {
-        boolean ipv4 = server.truth("ipv4", false);
-        boolean ipv6 = server.truth("ipv6", false);
+        boolean ipv4 = server.bool("ipv4", false);
+        boolean ipv6 = server.bool("ipv6", false);
         Dialer dialer = new Dialer(
-                server.has("ipv4") ? ipv4 : !ipv6, server.has("ipv6") ? ipv6 : !ipv4, server.truth("keep-alive", true));
+                server.has("ipv4") ? ipv4 : !ipv6, server.has("ipv6") ? ipv6 : !ipv4, server.bool("keep-alive", true));
         if (!dialer.ipv4() && !dialer.ipv6()) {
             throw server.invalid("'%s' and ipv6 cannot both be off".formatted(server.whole("ipv4")));
         }

@@ -51,7 +51,7 @@ import org.slf4j.LoggerFactory;
 /// ServerOptions options = ServerOptions.DEFAULT.without(Set.of(Degradation.NO_STRUCTURED));
 /// try (NbdServer server = NbdServer.start(Exports.of(disk), options)) {
 ///     server.listen(Address.loopback());
-///     server.listen(new Address.Unix(folder.resolve("nbd.sock")));
+///     server.listen(new Address.Unix(directory.resolve("nbd.sock")));
 ///     InjectedFault fault = server.inject(ServerFault.parse("read@4k+4k,nth=2,error=EIO"));
 ///     assertEquals(0, fault.hits());
 /// }

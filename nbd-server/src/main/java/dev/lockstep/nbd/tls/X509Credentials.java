@@ -130,7 +130,7 @@ final class X509Credentials implements TlsCredentials {
         OwnKey own = ownKey(own(directory, "cert"), own(directory, "key"));
         if (endpoint == Endpoint.SERVER && verifyPeer) {
             X509TrustManager judge = (X509TrustManager) trust[0];
-            return _ -> AskingServer.engine(own, judge);
+            return _ -> CertificateRequestingServer.engine(own, judge);
         }
         return jdk(keys(own, own(directory, "cert")), trust);
     }

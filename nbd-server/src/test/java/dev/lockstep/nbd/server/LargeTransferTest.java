@@ -50,8 +50,8 @@ class LargeTransferTest {
         }
 
         @Override
-        public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
-            boolean done = child.lendNow(offset, length, pipe);
+        public boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
+            boolean done = child.spliceReadNow(offset, length, pipe);
             lent.addAndGet(done ? length : 0);
             return done;
         }

@@ -108,7 +108,7 @@ public final class Agent implements DiskAgent {
                         Address.parse(options.text("hub")),
                         tls,
                         hook == null ? null : Path.of(hook),
-                        options.truth("insecure", false)),
+                        options.bool("insecure", false)),
                 InstantSource.system());
     }
 
@@ -163,7 +163,7 @@ public final class Agent implements DiskAgent {
             added.compareAll(outgoing);
         }
         if (volumes.isEmpty()) {
-            buffers = BufferStore.inFolder(log.toAbsolutePath().resolveSibling(""));
+            buffers = BufferStore.inDirectory(log.toAbsolutePath().resolveSibling(""));
         }
         volumes.add(added);
         // A recovery point must cover all volumes of the machine.

@@ -86,12 +86,12 @@ public final class Hub implements AutoCloseable {
     }
 
     private void open() throws IOException {
-        LocalDirectory _ = LocalDirectory.open(options.folder());
+        LocalDirectory _ = LocalDirectory.open(options.directory());
         lock();
         opened.add(() -> machines.values().forEach(this::close));
-        try (Stream<Path> folders = Files.list(options.folder())) {
-            for (Path folder : folders.filter(MachineRecord::isIn).toList()) {
-                String name = String.valueOf(folder.getFileName());
+        try (Stream<Path> directories = Files.list(options.directory())) {
+            for (Path directory : directories.filter(MachineRecord::isIn).toList()) {
+                String name = String.valueOf(directory.getFileName());
                 try {
                     ProtectedMachine _ = machine(name);
                 } catch (IOException | RuntimeException | InternalError e) {
@@ -114,7 +114,7 @@ public final class Hub implements AutoCloseable {
 
     private void lock() throws IOException {
         FileChannel channel = opened.add(FileChannel.open(
-                options.folder().resolve("lock"), StandardOpenOption.CREATE, StandardOpenOption.WRITE));
+                options.directory().resolve("lock"), StandardOpenOption.CREATE, StandardOpenOption.WRITE));
         FileLock lock;
         try {
             lock = channel.tryLock();
@@ -122,7 +122,7 @@ public final class Hub implements AutoCloseable {
             lock = null;
         }
         if (lock == null) {
-            throw new IOException("%s is in use by another hub. Pass a different --dir".formatted(options.folder()));
+            throw new IOException("%s is in use by another hub. Pass a different --dir".formatted(options.directory()));
         }
     }
 
@@ -152,7 +152,7 @@ public final class Hub implements AutoCloseable {
             }
             ProtectedMachine fresh = ProtectedMachine.open(
                     name,
-                    LocalDirectory.open(options.folder().resolve(name)),
+                    LocalDirectory.open(options.directory().resolve(name)),
                     new Clients(),
                     monitor::event,
                     failed.containsKey(name));
@@ -161,10 +161,10 @@ public final class Hub implements AutoCloseable {
             return fresh;
         } catch (IOException e) {
             // Sealing a journal needs free space, and a full tmpfs cannot even map holes.
-            if (options.folder().toFile().getUsableSpace() == 0) {
+            if (options.directory().toFile().getUsableSpace() == 0) {
                 throw new IOException(
                         "there is no free space in %s to open %s. Free some space on the hub's disk"
-                                .formatted(options.folder(), name),
+                                .formatted(options.directory(), name),
                         e);
             }
             throw e;
@@ -279,19 +279,19 @@ public final class Hub implements AutoCloseable {
     /// Deletes the oldest recovery points of all machines until the limits are met. Free space is queried only
     /// once, because some file systems release the space of a deleted file seconds later.
     private void freeSpace() {
-        File disk = options.folder().toFile();
-        long lackingOnDisk = disk.getTotalSpace() / RESERVED_PART - disk.getUsableSpace();
-        long lacking = Math.max(bytesBeyondSpace(), lackingOnDisk);
+        File disk = options.directory().toFile();
+        long excessOnDisk = disk.getTotalSpace() / RESERVED_PART - disk.getUsableSpace();
+        long excess = Math.max(bytesBeyondSpace(), excessOnDisk);
         List<ProtectedMachine> all = new ArrayList<>(machines.values());
-        while (!all.isEmpty() && lacking > 0) {
+        while (!all.isEmpty() && excess > 0) {
             ProtectedMachine oldest = Collections.min(
                     all, Comparator.comparing(machine -> machine.journal().oldest()));
             try {
                 long freed = oldest.journal().dropOldest();
-                lacking -= freed;
+                excess -= freed;
                 if (freed == 0) {
                     all.remove(oldest);
-                } else if (lackingOnDisk > 0) {
+                } else if (excessOnDisk > 0) {
                     oldest.pointDropped();
                 }
             } catch (IOException e) {

@@ -7,14 +7,21 @@ import java.time.Duration;
 
 /// The configuration of a hub.
 ///
-/// @param folder the directory for all replicas and journals
+/// @param directory the directory for all replicas and journals
 /// @param keep the retention period
 /// @param spaceBytes the size limit for all journals together
 /// @param agents the address for agents
 /// @param exports the address for NBD clients
 /// @param monitor the address of the QMP monitor
 public record HubOptions(
-        Path folder, Duration keep, long spaceBytes, Address agents, Address exports, Address monitor, PairTls tls) {
+        Path directory, Duration keep, long spaceBytes, Address agents, Address exports, Address monitor, PairTls tls) {
+
+    /// @deprecated use [#directory]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public Path folder() {
+        return directory;
+    }
 
     /// Rejects addresses that other hosts can reach without TLS.
     ///

@@ -68,9 +68,9 @@ public final class BlkdebugOpener {
                     types(rule),
                     rule.number("sector", 0, SECTOR_MAX, Rule.ANY_SECTOR),
                     new HostError((int) rule.number("errno", 0, ERRNO_MAX, EIO)),
-                    rule.truth("once", false)));
+                    rule.bool("once", false)));
             // Advisory: other requests run concurrently either way.
-            boolean _ = rule.truth("immediately", false);
+            boolean _ = rule.bool("immediately", false);
         }
         for (OptionReader rule : options.groups("set-state")) {
             String _ = rule.text("new_state");

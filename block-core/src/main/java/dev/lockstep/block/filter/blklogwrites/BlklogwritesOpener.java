@@ -25,7 +25,7 @@ public final class BlklogwritesOpener {
                             Superblock.SECTOR_BYTES_MIN,
                             Superblock.SECTOR_BYTES_MAX));
         }
-        boolean append = options.truth("log-append", false);
+        boolean append = options.bool("log-append", false);
         if (append && options.has("log-sector-size")) {
             throw options.invalid("log-append uses the existing log's sector size: omit log-sector-size");
         }

@@ -1,8 +1,7 @@
 package dev.lockstep.block.qcow2.table;
 
-import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Step;
 import dev.lockstep.block.qcow2.layout.Feature;
@@ -16,8 +15,6 @@ import java.util.Collection;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.concurrent.locks.Condition;
-import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /// Makes metadata and guest data durable, in the order given in the package description.

@@ -49,32 +49,38 @@ final class InlineIo {
     private final Input input;
     private final Outbox outbox;
     private final LoopBuffers loop;
-    private final Turns.Player player;
+    private final FairScheduler.Participant participant;
     private final ZeroCopyReads lending;
     private final PayloadPipe payload;
     private int bytesOfTurn;
     private int largeWritesSpared;
 
-    InlineIo(Gate gate, Replies replies, Input input, Outbox outbox, LoopBuffers loop, Turns.Player player) {
+    InlineIo(
+            Gate gate,
+            Replies replies,
+            Input input,
+            Outbox outbox,
+            LoopBuffers loop,
+            FairScheduler.Participant participant) {
         this.gate = gate;
         this.replies = replies;
         this.input = input;
         this.outbox = outbox;
         this.loop = loop;
-        this.player = player;
-        this.payload = new PayloadPipe(gate, input, outbox, loop, player);
-        this.lending = new ZeroCopyReads(gate, replies, outbox, loop, player);
+        this.participant = participant;
+        this.payload = new PayloadPipe(gate, input, outbox, loop, participant);
+        this.lending = new ZeroCopyReads(gate, replies, outbox, loop, participant);
     }
 
     /// @param idle whether all requests have completed
     void turnEnds(boolean idle) {
         bytesOfTurn = 0;
         outbox.tally.tickEnds();
-        loop.turns.ended(player, idle);
+        loop.scheduler.ended(participant, idle);
     }
 
     boolean isTurnSpent() {
-        return loop.turns.isSpent(player, bytesOfTurn);
+        return loop.scheduler.isSpent(participant, bytesOfTurn);
     }
 
     /// Reads one piece directly into the reply buffer, after its header.
@@ -97,7 +103,7 @@ final class InlineIo {
             advance(header, lent);
             return Outcome.DONE;
         }
-        int pieceBytes = inPieces ? loop.turns.pieceBytes(player) : PIECE_BYTES;
+        int pieceBytes = inPieces ? loop.scheduler.pieceBytes(participant) : PIECE_BYTES;
         if (!inPieces && header.length > pieceBytes) {
             return Outcome.DECLINED;
         }

@@ -54,7 +54,7 @@ public final class LoopBuffers {
         }
     };
 
-    final Turns turns = new Turns();
+    final FairScheduler scheduler = new FairScheduler();
     final Shared input = new Shared(INPUT_BYTES);
     final Shared page = new Shared(PAGE_BYTES);
     final Shared headerInput = new Shared(HEADER_INPUT_BYTES);

@@ -19,17 +19,17 @@ final class PayloadPipe {
     private final Input input;
     private final Outbox outbox;
     private final LoopBuffers loop;
-    private final Turns.Player player;
+    private final FairScheduler.Participant participant;
 
     /// Holds the unwritten payload of the current write; null between large writes.
     private @Nullable PagePipe pipe;
 
-    PayloadPipe(Gate gate, Input input, Outbox outbox, LoopBuffers loop, Turns.Player player) {
+    PayloadPipe(Gate gate, Input input, Outbox outbox, LoopBuffers loop, FairScheduler.Participant participant) {
         this.gate = gate;
         this.input = input;
         this.outbox = outbox;
         this.loop = loop;
-        this.player = player;
+        this.participant = participant;
     }
 
     /// The pipe for the next piece, if much of the payload is still in the socket.
@@ -57,7 +57,7 @@ final class PayloadPipe {
                 return InlineIo.DECLINED; // small pieces have filled the pipe
             }
         }
-        int pieceBytes = Math.max(loop.turns.lentBytes(player), PIECE_BYTES_MIN);
+        int pieceBytes = Math.max(loop.scheduler.spliceBytes(participant), PIECE_BYTES_MIN);
         int wanted = (int) Math.min(header.length, pieceBytes) - payload.held();
         if (wanted > 0) {
             payload.receive(outbox.socket(), wanted);

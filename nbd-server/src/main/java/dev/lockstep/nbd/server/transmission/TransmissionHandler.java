@@ -1,12 +1,11 @@
 package dev.lockstep.nbd.server.transmission;
 
-import java.util.function.Consumer;
-import dev.lockstep.nbd.ReceivedRequest;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Negotiation.Transmission;
+import dev.lockstep.nbd.ReceivedRequest;
 import io.netty.buffer.ByteBuf;
 import io.netty.buffer.Unpooled;
 import io.netty.channel.Channel;
@@ -16,6 +15,7 @@ import io.netty.channel.socket.ChannelInputShutdownEvent;
 import io.netty.handler.ssl.SslCloseCompletionEvent;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The transmission phase of one connection. Decodes requests, executes those that do not block, hands the others
@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// All methods run on the connection's event loop, except [#completed].
 public final class TransmissionHandler extends ChannelInboundHandlerAdapter
-        implements Receiver.Source, Outbox.Releases, Request.Owner, Turns.Player {
+        implements Receiver.Source, Outbox.Releases, Request.Owner, FairScheduler.Participant {
     /// The maximum number of socket reads in one tick, which matters only while a large payload arrives.
     private static final int READS_PER_TICK = 8;
 
@@ -41,7 +41,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final InlineIo inline;
     private final FaultSource faults;
     private final String exportName;
-    private final Turns turns;
+    private final FairScheduler scheduler;
 
     private final RequestRules rules;
     private final RequestDecoder decoder;
@@ -65,7 +65,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// Requests on virtual threads.
     private int inFlight;
 
-    /// Nothing is decoded until [#play].
+    /// Nothing is decoded until [#takeTurn].
     private boolean waiting;
 
     /// The connection is already queued for its next turn.
@@ -98,7 +98,12 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// @param serverBytes the bytes held by the requests of all connections of the server
     /// @hidden
     public TransmissionHandler(
-            Client connection, Channel channel, Transmission agreed, Gate gate, AtomicLong serverBytes, FaultSource faults) {
+            Client connection,
+            Channel channel,
+            Transmission agreed,
+            Gate gate,
+            AtomicLong serverBytes,
+            FaultSource faults) {
         this.connection = connection;
         this.channel = channel;
         this.gate = gate;
@@ -108,7 +113,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.input = new Input(channel, buffers);
         this.outbox = new Outbox(channel, buffers, replies, agreed.export().statistics(), this);
         this.inline = new InlineIo(gate, replies, input, outbox, buffers, this);
-        this.turns = buffers.turns;
+        this.scheduler = buffers.scheduler;
         this.rules = new RequestRules(agreed);
         this.decoder = new RequestDecoder(rules, outbox);
         this.header = decoder.header;
@@ -231,7 +236,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     }
 
     @Override
-    public void play() {
+    public void takeTurn() {
         queued = false;
         if (!isReading()) {
             return;
@@ -246,6 +251,13 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 finish();
             }
         }
+    }
+
+    /// @deprecated use [#takeTurn]
+    @Deprecated
+    @SuppressWarnings("InlineMeSuggester")
+    public void play() {
+        takeTurn();
     }
 
     private void decode(ByteBuf bytes) {
@@ -406,7 +418,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private void awaitTurn() {
         if (!queued) {
             queued = true;
-            turns.await(this, channel.eventLoop());
+            scheduler.await(this, channel.eventLoop());
         }
     }
 
@@ -446,8 +458,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
                 allowance.release(request.cost);
                 channel.close();
             }
-            case TRUNCATED, CORRUPTED ->
-                FaultyReply.send(channel.pipeline().context(this), outbox, request, fault);
+            case TRUNCATED, CORRUPTED -> FaultyReply.send(channel.pipeline().context(this), outbox, request, fault);
             case NORMAL, ERROR -> request.answer(outbox);
         }
     }

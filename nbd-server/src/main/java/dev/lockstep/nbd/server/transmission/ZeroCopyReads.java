@@ -32,7 +32,7 @@ final class ZeroCopyReads {
     private final Replies replies;
     private final Outbox outbox;
     private final LoopBuffers loop;
-    private final Turns.Player player;
+    private final FairScheduler.Participant participant;
 
     private boolean isLending = true;
 
@@ -47,12 +47,12 @@ final class ZeroCopyReads {
 
     private long copiedNanos;
 
-    ZeroCopyReads(Gate gate, Replies replies, Outbox outbox, LoopBuffers loop, Turns.Player player) {
+    ZeroCopyReads(Gate gate, Replies replies, Outbox outbox, LoopBuffers loop, FairScheduler.Participant participant) {
         this.gate = gate;
         this.replies = replies;
         this.outbox = outbox;
         this.loop = loop;
-        this.player = player;
+        this.participant = participant;
     }
 
     /// Answers a piece of the request. Its last page is read first, to check that the range is cached and whether
@@ -63,7 +63,7 @@ final class ZeroCopyReads {
         if (!isLending || header.length < BYTES_MIN) {
             return 0;
         }
-        int length = (int) Math.min(header.length, loop.turns.lentBytes(player));
+        int length = (int) Math.min(header.length, loop.scheduler.spliceBytes(participant));
         boolean whole = !replies.chunked || header.wantsOneChunk();
         if ((whole && length < header.length) || !outbox.isPlain()) {
             return 0;
@@ -82,7 +82,7 @@ final class ZeroCopyReads {
         ByteBuf out = page.bytes.clear();
         replies.data(out, flags, header.cookie, header.origin, header.offset, length);
         if (pipe.put(page.view(0, out.readableBytes())) < out.readableBytes()
-                || !gate.lendNow(header.offset, length, pipe)) {
+                || !gate.spliceReadNow(header.offset, length, pipe)) {
             loop.recycle(pipe);
             // A device that cannot splice now should not be read twice, especially with direct I/O.
             isLending = false;

@@ -43,7 +43,7 @@ import org.jspecify.annotations.Nullable;
 /// In TLS 1.3 the JDK's server omits the PKCS #1 signature schemes from its certificate request.
 /// GnuTLS, and therefore QEMU and libnbd, concludes that no RSA certificate is acceptable. This server
 /// lists them, as the servers of OpenSSL and GnuTLS do.
-final class AskingServer extends DefaultTlsServer {
+final class CertificateRequestingServer extends DefaultTlsServer {
     /// The signature schemes for the server and its clients, in order of preference.
     private static final int[] SIGNATURES = {
         SignatureScheme.ed25519,
@@ -79,7 +79,7 @@ final class AskingServer extends DefaultTlsServer {
     private final X509TrustManager trust;
     private @Nullable X500Principal shown;
 
-    private AskingServer(BouncySession session, OwnKey own, X509TrustManager trust) {
+    private CertificateRequestingServer(BouncySession session, OwnKey own, X509TrustManager trust) {
         super(BouncyCrypto.SHARED);
         this.session = session;
         this.own = own;
@@ -91,7 +91,7 @@ final class AskingServer extends DefaultTlsServer {
         BouncySession session = new BouncySession();
         return new BouncyEngine(false, session, () -> {
             TlsServerProtocol protocol = new TlsServerProtocol();
-            protocol.accept(new AskingServer(session, own, trust));
+            protocol.accept(new CertificateRequestingServer(session, own, trust));
             return protocol;
         });
     }

@@ -14,11 +14,11 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
 /// Tests fair scheduling between connections.
-class TurnsTest {
+class FairSchedulerTest {
     private static final int LONG = 256 << 10;
 
     private final Queue<String> played = new ConcurrentLinkedQueue<>();
-    private final Turns turns = new Turns();
+    private final FairScheduler scheduler = new FairScheduler();
     private final Named greedy = new Named("greedy");
     private final Named modest = new Named("modest");
     private final EventLoop loop = new DefaultEventLoop();
@@ -28,7 +28,7 @@ class TurnsTest {
         loop.shutdownGracefully();
     }
 
-    private final class Named implements Turns.Player {
+    private final class Named implements FairScheduler.Participant {
         private final String name;
 
         Named(String name) {
@@ -36,53 +36,53 @@ class TurnsTest {
         }
 
         @Override
-        public void play() {
+        public void takeTurn() {
             played.add(name);
         }
     }
 
-    private void assertShort(Turns.Player player) {
-        assertTrue(turns.isSpent(player, Turns.SHORT_BYTES));
-        assertEquals(Turns.SHORT_BYTES, turns.pieceBytes(player));
+    private void assertShort(FairScheduler.Participant participant) {
+        assertTrue(scheduler.isSpent(participant, FairScheduler.SHORT_BYTES));
+        assertEquals(FairScheduler.SHORT_BYTES, scheduler.pieceBytes(participant));
     }
 
-    private void assertLong(Turns.Player player) {
-        assertFalse(turns.isSpent(player, LONG - 1));
-        assertTrue(turns.isSpent(player, LONG));
-        assertEquals(InlineIo.PIECE_BYTES, turns.pieceBytes(player));
+    private void assertLong(FairScheduler.Participant participant) {
+        assertFalse(scheduler.isSpent(participant, LONG - 1));
+        assertTrue(scheduler.isSpent(participant, LONG));
+        assertEquals(InlineIo.PIECE_BYTES, scheduler.pieceBytes(participant));
     }
 
     @Test
     void a_single_connection_gets_long_turns_even_if_it_is_sometimes_idle() {
         assertLong(greedy);
-        turns.ended(greedy, false);
-        turns.ended(greedy, true);
+        scheduler.ended(greedy, false);
+        scheduler.ended(greedy, true);
         assertLong(greedy);
     }
 
     @Test
     void turns_are_short_while_a_lightly_loaded_connection_is_active() {
-        turns.ended(modest, true);
+        scheduler.ended(modest, true);
         assertShort(greedy);
-        turns.ended(greedy, true);
+        scheduler.ended(greedy, true);
         assertShort(greedy);
         assertShort(modest);
     }
 
     @Test
     void turns_are_long_if_all_connections_are_busy() {
-        turns.ended(greedy, false);
-        turns.ended(modest, false);
+        scheduler.ended(greedy, false);
+        scheduler.ended(modest, false);
         assertLong(greedy);
         assertLong(modest);
     }
 
     @Test
     void a_connection_that_is_idle_for_many_turns_is_no_longer_tracked() {
-        turns.ended(modest, true);
+        scheduler.ended(modest, true);
         int remembered = 0;
-        while (turns.isSpent(greedy, LONG - 1)) {
-            turns.ended(greedy, remembered % 2 == 0);
+        while (scheduler.isSpent(greedy, LONG - 1)) {
+            scheduler.ended(greedy, remembered % 2 == 0);
             remembered++;
         }
         assertEquals(64, remembered);
@@ -91,9 +91,9 @@ class TurnsTest {
     @Test
     void connections_resume_in_fifo_order() {
         loop.execute(() -> {
-            turns.await(greedy, loop);
-            turns.await(modest, loop);
-            turns.await(greedy, loop);
+            scheduler.await(greedy, loop);
+            scheduler.await(modest, loop);
+            scheduler.await(greedy, loop);
         });
         await().until(() -> List.copyOf(played).equals(List.of("greedy", "modest", "greedy")));
     }
@@ -101,12 +101,12 @@ class TurnsTest {
     @Test
     void a_failed_turn_does_not_block_other_connections() {
         loop.execute(() -> {
-            turns.await(
+            scheduler.await(
                     () -> {
                         throw new IllegalStateException("a test's failure");
                     },
                     loop);
-            turns.await(modest, loop);
+            scheduler.await(modest, loop);
         });
         await().until(() -> played.contains("modest"));
     }

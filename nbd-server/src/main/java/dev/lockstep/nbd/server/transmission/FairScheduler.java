@@ -18,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 /// - **With a light connection**, a turn is 64 KiB, and the loop polls after each. A light connection thus waits
 ///   for at most one short turn, however many are busy. Busy connections are not starved, because the others do
 ///   less than one turn's work before they continue.
-final class Turns {
+final class FairScheduler {
     /// The bytes that a connection may transfer in one turn, which take about 100 us. More would not fit into the
     /// core's cache.
     private static final int LONG_BYTES = 256 << 10;
@@ -34,81 +34,81 @@ final class Turns {
     private static final int REMEMBERED_TURNS = 64;
 
     /// A connection that takes turns.
-    interface Player {
-        void play();
+    interface Participant {
+        void takeTurn();
     }
 
-    private final ArrayDeque<Player> queue = new ArrayDeque<>();
+    private final ArrayDeque<Participant> queue = new ArrayDeque<>();
     private boolean scheduled;
     private int inARow;
 
     private long turn;
 
     /// The last connection that ended a turn idle.
-    private @Nullable Player lastLight;
+    private @Nullable Participant lastLight;
 
     /// The turn until which `lastLight` counts as light, and the turn until which any other connection does.
     private long lightUntil;
 
     private long othersLightUntil;
 
-    /// Whether `player` has used up its turn.
-    boolean isSpent(Player player, int bytes) {
-        return bytes >= SHORT_BYTES && (bytes >= LONG_BYTES || hasLightNeighbour(player));
+    /// Whether `participant` has used up its turn.
+    boolean isSpent(Participant participant, int bytes) {
+        return bytes >= SHORT_BYTES && (bytes >= LONG_BYTES || hasLightNeighbour(participant));
     }
 
-    /// Returns the maximum size of one piece for `player`.
-    int pieceBytes(Player player) {
-        return hasLightNeighbour(player) ? SHORT_BYTES : InlineIo.PIECE_BYTES;
+    /// Returns the maximum size of one piece for `participant`.
+    int pieceBytes(Participant participant) {
+        return hasLightNeighbour(participant) ? SHORT_BYTES : InlineIo.PIECE_BYTES;
     }
 
-    /// Returns the most that `player` sends in one zero-copy piece, which takes less time than a copy.
-    int lentBytes(Player player) {
-        return hasLightNeighbour(player) ? SHORT_BYTES : PagePipe.LENT_BYTES_MAX;
+    /// Returns the most that `participant` sends in one zero-copy piece, which takes less time than a copy.
+    int spliceBytes(Participant participant) {
+        return hasLightNeighbour(participant) ? SHORT_BYTES : PagePipe.SPLICE_BYTES_MAX;
     }
 
-    /// Ends the turn of `player`.
+    /// Ends the turn of `participant`.
     ///
     /// @param idle whether it has nothing left to do
-    void ended(Player player, boolean idle) {
+    void ended(Participant participant, boolean idle) {
         turn++;
         if (idle) {
-            if (!player.equals(lastLight)) {
-                lastLight = player;
+            if (!participant.equals(lastLight)) {
+                lastLight = participant;
                 othersLightUntil = lightUntil;
             }
             lightUntil = turn + REMEMBERED_TURNS;
         }
     }
 
-    /// Queues `player` for its next turn.
-    void await(Player player, EventLoop loop) {
-        queue.add(player);
+    /// Queues `participant` for its next turn.
+    void await(Participant participant, EventLoop loop) {
+        queue.add(participant);
         schedule(loop);
     }
 
-    /// Whether a connection other than `player` is light.
-    private boolean hasLightNeighbour(Player player) {
-        return turn < (player.equals(lastLight) ? othersLightUntil : lightUntil);
+    /// Whether a connection other than `participant` is light.
+    private boolean hasLightNeighbour(Participant participant) {
+        return turn < (participant.equals(lastLight) ? othersLightUntil : lightUntil);
     }
 
     private void schedule(EventLoop loop) {
-        @Nullable Player next = queue.peek();
+        @Nullable Participant next = queue.peek();
         if (scheduled || next == null) {
             return;
         }
         scheduled = true;
         if (hasLightNeighbour(next) || ++inARow % LONG_IN_A_ROW == 0) {
-            loop.schedule(() -> play(loop), 0, TimeUnit.NANOSECONDS);
+            loop.schedule(() -> takeTurn(loop), 0, TimeUnit.NANOSECONDS);
         } else {
-            loop.execute(() -> play(loop));
+            loop.execute(() -> takeTurn(loop));
         }
     }
 
-    private void play(EventLoop loop) {
+    private void takeTurn(EventLoop loop) {
         scheduled = false;
         try {
-            queue.remove().play();
+            queue.remove().takeTurn();
         } finally {
             schedule(loop);
         }
