@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.qmp.BuildVersion;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.quorum.QuorumEvent;
@@ -43,7 +44,7 @@ public final class ColoMonitor implements AutoCloseable {
     /// @param side supplies the node at each command, so that the monitor can listen before the node
     ///     exists; until then it may throw an unchecked exception
     public ColoMonitor(Supplier<Side> side) {
-        this(new QmpServer(Release.qmpVersion(), InstantSource.system()), side);
+        this(new QmpServer(BuildVersion.qmpVersion(), InstantSource.system()), side);
     }
 
     private ColoMonitor(QmpServer server, Supplier<Side> side) {

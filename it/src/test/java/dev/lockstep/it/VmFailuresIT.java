@@ -1,5 +1,6 @@
 package dev.lockstep.it;
 
+import dev.lockstep.block.Closer;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -7,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cli.demo.CountingGuest;
-import dev.lockstep.colo.Closing;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -35,7 +35,7 @@ class VmFailuresIT {
             """;
 
     @AutoClose
-    private final Closing resources = new Closing();
+    private final Closer resources = new Closer();
 
     private final Map<VmHost, Link> arbiterLinks = new HashMap<>();
     private final VmHost a;

@@ -1,10 +1,10 @@
 package dev.lockstep.it;
 
+import dev.lockstep.block.Closer;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cli.demo.CountingGuest;
-import dev.lockstep.colo.Closing;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -28,7 +28,7 @@ class VmFlashIT {
     private static final int ERASED = 0xff;
 
     @AutoClose
-    private final Closing resources = new Closing();
+    private final Closer resources = new Closer();
 
     private final VmHost a;
     private final VmHost b;

@@ -1,5 +1,6 @@
 package dev.lockstep.it;
 
+import dev.lockstep.block.Closer;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -9,7 +10,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.cli.demo.CountingGuest;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.it.CheckpointTrap.Point;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -46,7 +46,7 @@ class VmNetworkIT {
     private static final int ANNOUNCEMENTS = 5;
 
     @AutoClose
-    private final Closing resources = new Closing();
+    private final Closer resources = new Closer();
 
     private final Namespace namespace = resources.add(new Namespace());
     private final CheckpointTrap trap = new CheckpointTrap();

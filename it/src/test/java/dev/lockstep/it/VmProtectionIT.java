@@ -1,5 +1,6 @@
 package dev.lockstep.it;
 
+import dev.lockstep.block.Closer;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -8,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cli.demo.CountingGuest;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.QmpClient;
@@ -33,7 +33,7 @@ class VmProtectionIT {
     private static final long DIRTY_ADDRESS = 16 << 20;
 
     @AutoClose
-    private final Closing resources = new Closing();
+    private final Closer resources = new Closer();
 
     private final VmHost a;
     private final VmHost b;

@@ -1,5 +1,6 @@
 package dev.lockstep.it;
 
+import dev.lockstep.block.Closer;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -9,7 +10,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cli.demo.CountingGuest;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.vm.Supervisor;
 import dev.lockstep.metrics.MetricsServer;
 import dev.lockstep.qmp.Event;
@@ -43,7 +43,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class VmSupervisorIT {
     @AutoClose
-    private final Closing resources = new Closing();
+    private final Closer resources = new Closer();
 
     private final Path directory;
     private final VmHost a;

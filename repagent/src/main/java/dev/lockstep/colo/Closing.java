@@ -1,42 +1,25 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.block.Closer;
 import java.io.IOException;
-import java.util.Deque;
-import java.util.concurrent.ConcurrentLinkedDeque;
 import org.jspecify.annotations.NullMarked;
 
 /// A stack of resources that are closed in reverse order, each once.
+///
+/// @deprecated not part of replication; use try-with-resources
+@Deprecated
 @NullMarked
 public final class Closing implements AutoCloseable {
-    private final Deque<AutoCloseable> opened = new ConcurrentLinkedDeque<>();
+    private final Closer closer = new Closer();
 
     /// Adds a resource, which will be closed before all those added earlier.
     public <T extends AutoCloseable> T add(T resource) {
-        opened.push(resource);
-        return resource;
+        return closer.add(resource);
     }
 
-    /// Closes all resources, even if some fail.
-    ///
-    /// @throws IOException the first failure
+    /// Closes all resources, even if some fail, and throws the first failure.
     @Override
     public void close() throws IOException {
-        IOException first = null;
-        for (AutoCloseable next = opened.poll(); next != null; next = opened.poll()) {
-            try {
-                next.close();
-            } catch (InterruptedException e) {
-                Thread.currentThread().interrupt();
-            } catch (Exception e) {
-                if (first == null) {
-                    first = new IOException(String.valueOf(e.getMessage()), e);
-                } else {
-                    first.addSuppressed(e);
-                }
-            }
-        }
-        if (first != null) {
-            throw first;
-        }
+        closer.close();
     }
 }

@@ -1,12 +1,12 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.Closer;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.img.Sizes;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -198,7 +198,7 @@ final class BackupRun {
     /// @param pair the pair's earlier status if its secondary has the new bitmaps, else null
     private boolean copy(int id, List<BackupPlan> plans, @Nullable JsonNode pair)
             throws IOException, InterruptedException {
-        try (Closing images = new Closing();
+        try (Closer images = new Closer();
                 TargetServer targets = new TargetServer(request.listener())) {
             ArrayNode actions = Json.array();
             for (BackupPlan plan : plans) {
@@ -278,7 +278,7 @@ final class BackupRun {
     }
 
     /// Creates the image and the new bitmap of each part.
-    private List<Gate> createImages(int id, BackupPlan plan, Closing images) throws IOException, InterruptedException {
+    private List<Gate> createImages(int id, BackupPlan plan, Closer images) throws IOException, InterruptedException {
         List<Gate> gates = new ArrayList<>();
         for (Source.Part part : plan.source().parts()) {
             gates.add(image(id, plan, part).create(repository, images));

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
@@ -11,7 +12,6 @@ import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.qcow2.layout.CompressionType;
-import dev.lockstep.colo.Closing;
 import java.io.IOException;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -28,7 +28,7 @@ record NewImage(String file, long sizeBytes, @Nullable String backing, boolean c
     /// and flushes at the end.
     ///
     /// @param resources receives the image and its backing chain, for closing
-    Gate create(Repository repository, Closing resources) throws IOException {
+    Gate create(Repository repository, Closer resources) throws IOException {
         Gate below = backing == null ? null : repository.openChain(backing, resources);
         EncryptionKey key = encrypted ? repository.key(file) : null;
         Gate storage = new Gate(resources.add(repository.createTemporary(file)));

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Selection;
@@ -7,7 +8,6 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.img.Sizes;
-import dev.lockstep.colo.Closing;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -144,7 +144,7 @@ final class Pruner {
 
     /// Returns the last component of an image's backing file name; nothing if it has none or is not a qcow2 image.
     private static List<String> backingFile(Path image) {
-        try (Closing resources = new Closing()) {
+        try (Closer resources = new Closer()) {
             String backing = Files.isRegularFile(image)
                     ? Qcow2Device.header(Repository.openFile(image, resources)).backingFile()
                     : null;
@@ -217,7 +217,7 @@ final class Pruner {
                 images.getFirst().encrypted());
         report.accept("merging %s into %s".formatted(String.join(", ", layers.subList(1, layers.size())), file));
         try {
-            try (Closing resources = new Closing()) {
+            try (Closer resources = new Closer()) {
                 Gate source = new Gate(new Selection(
                         repository.openChain(file, resources),
                         extent -> new Selection.Part(

@@ -1,12 +1,12 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
-import dev.lockstep.colo.Closing;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
 import java.nio.channels.FileLock;
@@ -48,7 +48,7 @@ final class Repository implements AutoCloseable {
     private final Path directory;
     private final RepositoryFiles files;
     private final @Nullable EncryptionKey key;
-    private final Closing locks = new Closing();
+    private final Closer locks = new Closer();
     private Manifest manifest;
 
     /// @param key unlocks encrypted images; null if the user gave none
@@ -284,7 +284,7 @@ final class Repository implements AutoCloseable {
 
     /// Checks that the key unlocks a listed image, if that is encrypted.
     void checkKey(String file) throws IOException {
-        try (Closing resources = new Closing()) {
+        try (Closer resources = new Closer()) {
             Qcow2Options _ = options(file, openFile(locate(file), resources));
         }
     }
@@ -292,7 +292,7 @@ final class Repository implements AutoCloseable {
     /// Opens a listed image read-only, with the backing files that the manifest lists for it.
     ///
     /// @param resources receives the images, for closing
-    Gate openChain(String top, Closing resources) throws IOException {
+    Gate openChain(String top, Closer resources) throws IOException {
         Gate below = null;
         for (String file : manifest.chain(top).reversed()) {
             Gate storage = openFile(locate(file), resources);
@@ -301,7 +301,7 @@ final class Repository implements AutoCloseable {
         return Objects.requireNonNull(below);
     }
 
-    static Gate openFile(Path file, Closing resources) throws IOException {
+    static Gate openFile(Path file, Closer resources) throws IOException {
         return Gate.readOnly(resources.add(FileDevice.open(FileOptions.of(file).asReadOnly())));
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
@@ -11,7 +12,6 @@ import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
-import dev.lockstep.colo.Closing;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -56,7 +56,7 @@ final class Restorer {
 
     private static void copy(Repository repository, Manifest.Disk disk, FileDevice file, boolean regular, Format format)
             throws IOException {
-        try (Closing resources = new Closing()) {
+        try (Closer resources = new Closer()) {
             Gate source = repository.openChain(disk.file(), resources);
             Gate target = new Gate(file);
             if (regular) {

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.cli.common.PairTlsOptions;
@@ -7,7 +8,6 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.PrivateSocket;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.ServerProcess;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -72,7 +72,7 @@ final class ServeCommand extends RepositoryCommand.WithKey {
                     "--listen %s can be reached from other hosts; configure TLS, or pass --insecure".formatted(listen));
         }
         int _ = ServerProcess.run("lockstep backup serve", () -> {
-            Closing resources = new Closing();
+            Closer resources = new Closer();
             try {
                 return new ServerProcess.Server(
                         start(tls, resources).format(), new CountDownLatch(1)::await, resources::close);
@@ -85,7 +85,7 @@ final class ServeCommand extends RepositoryCommand.WithKey {
     }
 
     /// Starts the server, and returns the URI of its first export.
-    private NbdUri start(PairTls tls, Closing resources) throws IOException, InterruptedException {
+    private NbdUri start(PairTls tls, Closer resources) throws IOException, InterruptedException {
         tls.check();
         List<Export> exports = openExports(resources);
         Address address = listen != null
@@ -110,7 +110,7 @@ final class ServeCommand extends RepositoryCommand.WithKey {
     }
 
     /// Opens the disks, and then releases the repository: a prune replaces files, but never changes an open one.
-    private List<Export> openExports(Closing resources) throws IOException, InterruptedException {
+    private List<Export> openExports(Closer resources) throws IOException, InterruptedException {
         try (Repository repository = open(Repository.Access.READ)) {
             Manifest.Backup backup = BackupList.select(repository.manifest(), at, name);
             Verifier verifier = new Verifier(repository, noVerify ? Verifier.Depth.LENGTH : Verifier.Depth.CHECKSUM);

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.common;
 
-import dev.lockstep.colo.Release;
+import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.qmp.QmpServer;
 import java.io.FileDescriptor;
@@ -66,7 +66,7 @@ public record CalledAs(String name) {
     public String[] version() {
         String java = "Java " + Runtime.version() + ", " + System.getProperty("java.vm.name");
         if (!isQemuName()) {
-            return new String[] {"lockstep " + Release.VERSION, java};
+            return new String[] {"lockstep " + BuildVersion.VERSION, java};
         }
         String word = name.equals("qemu-nbd") ? "" : "version ";
         return new String[] {
@@ -77,7 +77,7 @@ public record CalledAs(String name) {
                             QEMU_RELEASE.major(),
                             QEMU_RELEASE.minor(),
                             QEMU_RELEASE.micro(),
-                            Release.VERSION),
+                            BuildVersion.VERSION),
             java
         };
     }
@@ -85,7 +85,7 @@ public record CalledAs(String name) {
     /// The version that the monitor reports. It matches `--version`, since clients choose features
     /// by it.
     public QmpServer.Version qmpVersion() {
-        return isQemuName() ? QEMU_RELEASE : Release.qmpVersion();
+        return isQemuName() ? QEMU_RELEASE : BuildVersion.qmpVersion();
     }
 
     /// Returns the output of `--help`. Programs parse it to find the options and formats that

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.hub;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.PageCache;
@@ -12,7 +13,6 @@ import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.Reachable;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cli.server.SocketAccess;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.control.statistics.ExportQueries;
@@ -176,7 +176,7 @@ public final class AgentCommand implements Callable<Integer> {
     }
 
     private ServerProcess.Server start(AgentOptions options, PairTls tls) throws IOException {
-        Closing opened = new Closing();
+        Closer opened = new Closer();
         boolean done = false;
         try {
             Agent agent = opened.add(Agent.of(options, InstantSource.system()));
@@ -218,7 +218,7 @@ public final class AgentCommand implements Callable<Integer> {
         }
     }
 
-    private Gate protect(Agent agent, String volume, Disk given, Closing opened) throws IOException {
+    private Gate protect(Agent agent, String volume, Disk given, Closer opened) throws IOException {
         LastState last = opened.add(new LastState(Path.of(given.image())));
         OpenImage image =
                 opened.add(PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() -> OpenImage.open(

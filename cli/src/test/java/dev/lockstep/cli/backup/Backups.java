@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.block.Closer;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -8,7 +9,6 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Converters;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -169,7 +169,7 @@ final class Backups {
     /// Returns how much of the disk an image has itself, rather than from its backing files.
     long ownBytes(int id, String disk) throws IOException {
         try (Repository repository = open(Repository.Access.READ, new RepositoryFiles());
-                Closing images = new Closing()) {
+                Closer images = new Closer()) {
             Gate gate = repository.openChain(Manifest.fileName(id, disk), images);
             long bytes = 0;
             for (long at = 0; at < gate.size(); ) {

@@ -1,6 +1,6 @@
 package dev.lockstep.colo.junit;
 
-import dev.lockstep.colo.Closing;
+import dev.lockstep.block.Closer;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Side;
@@ -147,7 +147,7 @@ public final class TestPair {
 
     /// Stops the nodes and deletes their files.
     void finish() throws IOException {
-        try (Closing all = new Closing()) {
+        try (Closer all = new Closer()) {
             all.add(this::deleteFiles);
             relays.forEach(all::add);
             Stream.of(a, b).filter(TestNode::isRunning).forEach(node -> all.add(node::crash));

@@ -1,9 +1,9 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairNodes;
@@ -66,7 +66,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     ///
     /// @param resources receives what has to be closed
     /// @throws IOException if the node may not start with what it finds
-    NodeExecutor(NodeOptions options, ColoMonitor monitor, PairNodes nodes, StateFile stateFile, Closing resources)
+    NodeExecutor(NodeOptions options, ColoMonitor monitor, PairNodes nodes, StateFile stateFile, Closer resources)
             throws IOException {
         this.options = options;
         this.monitor = monitor;

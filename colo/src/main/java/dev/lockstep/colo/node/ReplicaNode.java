@@ -1,12 +1,12 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.Closer;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.colo.Actor;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
@@ -55,7 +55,7 @@ public final class ReplicaNode implements Side {
             + " stop both nodes, and run `lockstep img resize` on each";
 
     private final NodeOptions options;
-    private final Closing resources;
+    private final Closer resources;
     private final ColoMonitor monitor;
     private final PairNodes nodes;
     private final NodeExecutor executor;
@@ -71,7 +71,7 @@ public final class ReplicaNode implements Side {
     /// Whether the node is being stopped on request, so that its end is no failure.
     private volatile boolean closing;
 
-    private ReplicaNode(NodeOptions options, Closing resources) throws IOException {
+    private ReplicaNode(NodeOptions options, Closer resources) throws IOException {
         this.options = options;
         this.resources = resources;
         monitorAddress = options.monitor;
@@ -79,7 +79,7 @@ public final class ReplicaNode implements Side {
         monitor = new ColoMonitor(() -> this);
         // The disks are opened first, so that no state file is left beside a disk that does not exist.
         DiskMarks marks = DiskMarks.read(options.disks);
-        Closing disks = resources.add(new Closing());
+        Closer disks = resources.add(new Closer());
         nodes = disks.add(new PairNodes(monitor.daemon(), options.name, options.disks));
         StateFile stateFile = StateFile.open(options.state, marks, nodes::sizes);
         resources.add(() -> {
@@ -118,7 +118,7 @@ public final class ReplicaNode implements Side {
     ///
     /// @hidden
     public static <T> T start(NodeOptions options, Wrapper<T> wrapper) throws IOException, InterruptedException {
-        Closing resources = new Closing();
+        Closer resources = new Closer();
         try {
             ReplicaNode node = new ReplicaNode(options, resources);
             T wrapped = wrapper.wrap(node);

@@ -1,9 +1,9 @@
 package dev.lockstep.colo.volume;
 
+import dev.lockstep.qmp.BuildVersion;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.Release;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.control.command.Command;
@@ -29,7 +29,7 @@ public final class AttachedVolume implements AutoCloseable {
     private final Forwarder forwarder;
     private final CountDownLatch disksKnown = new CountDownLatch(1);
 
-    private final QmpServer monitor = new QmpServer(Release.qmpVersion(), InstantSource.system());
+    private final QmpServer monitor = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
     private final CountDownLatch quit = new CountDownLatch(1);
     private final String pair;
 

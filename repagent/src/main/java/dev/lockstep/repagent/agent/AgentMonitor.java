@@ -2,10 +2,10 @@ package dev.lockstep.repagent.agent;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.Release;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.image.JsonOptions;
+import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;
@@ -34,7 +34,7 @@ public final class AgentMonitor {
     /// @param disks the gates through which guests use the protected disks, by volume name
     /// @param quit runs when a client sends `quit`
     public static QmpServer create(Agent agent, Map<String, Gate> disks, Runnable quit) {
-        QmpServer server = new QmpServer(Release.qmpVersion(), InstantSource.system());
+        QmpServer server = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
         List.of(
                         Command.query(
                                 "query-agent",

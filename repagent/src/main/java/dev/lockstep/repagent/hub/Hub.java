@@ -2,15 +2,15 @@ package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.clientlib.Answer;
-import dev.lockstep.colo.Closing;
-import dev.lockstep.colo.Release;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.Exports.Found;
 import dev.lockstep.nbd.server.ConnectionInfo;
 import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.repagent.Message.Refused;
 import dev.lockstep.repagent.Protocol;
@@ -50,7 +50,7 @@ public final class Hub implements AutoCloseable {
     private static final int RESERVED_PART = 50;
 
     private final HubOptions options;
-    private final Closing opened = new Closing();
+    private final Closer opened = new Closer();
     private final Map<String, ProtectedMachine> machines = new ConcurrentSkipListMap<>();
 
     /// The errors of the machines that could not be opened, by name.
@@ -59,7 +59,7 @@ public final class Hub implements AutoCloseable {
     private final NbdServer exports;
     private final CountDownLatch ending = new CountDownLatch(1);
     private Address agentAddress;
-    private final QmpServer monitor = new QmpServer(Release.qmpVersion(), InstantSource.system());
+    private final QmpServer monitor = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
 
     /// Serialises the opening of machines.
     private final ReentrantLock adding = new ReentrantLock();

@@ -2,9 +2,9 @@ package dev.lockstep.repagent.hub;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
@@ -16,7 +16,7 @@ import java.util.List;
 /// The files of a machine: its record, images and journal. The caller serialises changes.
 final class MachineDisks implements Closeable {
     private final LocalDirectory directory;
-    private final Closing opened = new Closing();
+    private final Closer opened = new Closer();
     private final Journal journal;
     private final Replica.SpaceHandler spaceHandler;
     private volatile MachineRecord record;

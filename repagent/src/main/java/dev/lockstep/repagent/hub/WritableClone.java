@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.graph.Gate;
@@ -8,7 +9,6 @@ import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
@@ -29,10 +29,10 @@ final class WritableClone implements Closeable {
     private static final long ZERO_BYTES = 1L << 39;
 
     private final Segment start;
-    private final Closing opened;
+    private final Closer opened;
     private final List<Disk> disks;
 
-    private WritableClone(Segment start, Closing opened, List<Disk> disks) {
+    private WritableClone(Segment start, Closer opened, List<Disk> disks) {
         this.start = start;
         this.opened = opened;
         this.disks = disks;
@@ -43,7 +43,7 @@ final class WritableClone implements Closeable {
 
     /// Creates the overlay of a volume.
     private interface OverlayFactory {
-        BufferOverlay over(Volume volume, Gate past, Closing opened) throws IOException;
+        BufferOverlay over(Volume volume, Gate past, Closer opened) throws IOException;
     }
 
     /// Creates temporary disks, exported as `MACHINE/VOLUME@test`. Closing them discards their writes.
@@ -84,7 +84,7 @@ final class WritableClone implements Closeable {
         }
     }
 
-    private static Gate file(MachineDisks disks, Closing opened, String name, boolean isNew) throws IOException {
+    private static Gate file(MachineDisks disks, Closer opened, String name, boolean isNew) throws IOException {
         return new Gate(opened.add(
                 isNew ? disks.directory().create(name) : disks.directory().open(name)));
     }
@@ -92,7 +92,7 @@ final class WritableClone implements Closeable {
     private static WritableClone open(
             String machine, String suffix, MachineDisks disks, Segment start, OverlayFactory overlays)
             throws IOException {
-        Closing opened = new Closing();
+        Closer opened = new Closer();
         List<Disk> made = new ArrayList<>();
         boolean done = false;
         try {

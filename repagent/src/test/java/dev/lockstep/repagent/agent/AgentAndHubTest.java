@@ -10,6 +10,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -18,7 +19,6 @@ import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.Closing;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -57,7 +57,7 @@ class AgentAndHubTest {
     @TempDir(factory = MemoryTempDir.class)
     private Path directory;
 
-    private final Closing opened = new Closing();
+    private final Closer opened = new Closer();
     private final LongAdder readBytes = new LongAdder();
     private final List<String> events = new CopyOnWriteArrayList<>();
     private int marks;
