@@ -2,6 +2,8 @@ package dev.lockstep.cli;
 
 import dev.lockstep.cli.common.Log;
 import dev.lockstep.cli.common.Timestamps;
+import java.io.PrintWriter;
+import java.io.StringWriter;
 import java.time.Instant;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Marker;
@@ -66,13 +68,10 @@ final class StandardErrorLogger extends LegacyAbstractLogger {
                         level,
                         shortName,
                         MessageFormatter.basicArrayFormat(message, arguments)));
-        String relation = "";
-        for (Throwable cause = thrown; cause != null; cause = cause.getCause()) {
-            text.append(relation).append(cause).append('\n');
-            for (StackTraceElement frame : cause.getStackTrace()) {
-                text.append("\tat ").append(frame).append('\n');
-            }
-            relation = "Caused by: ";
+        if (thrown != null) {
+            StringWriter trace = new StringWriter();
+            thrown.printStackTrace(new PrintWriter(trace));
+            text.append(trace);
         }
         Log.write(text.toString());
     }

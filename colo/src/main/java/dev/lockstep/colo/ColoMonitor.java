@@ -1,6 +1,5 @@
 package dev.lockstep.colo;
 
-import dev.lockstep.qmp.BuildVersion;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.quorum.QuorumEvent;
@@ -9,6 +8,7 @@ import dev.lockstep.control.Daemon;
 import dev.lockstep.control.QuorumEvents;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;

@@ -1,8 +1,8 @@
 package dev.lockstep.it;
 
-import dev.lockstep.block.Closer;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cli.demo.CountingGuest;
 import java.io.IOException;

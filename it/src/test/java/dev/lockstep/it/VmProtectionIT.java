@@ -1,12 +1,12 @@
 package dev.lockstep.it;
 
-import dev.lockstep.block.Closer;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cli.demo.CountingGuest;
 import dev.lockstep.nbd.Address;

@@ -1,9 +1,9 @@
 package dev.lockstep.cli.backup;
 
-import dev.lockstep.block.Closer;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.img.Sizes;

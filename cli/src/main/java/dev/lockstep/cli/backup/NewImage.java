@@ -1,7 +1,7 @@
 package dev.lockstep.cli.backup;
 
-import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.compress.CompressDevice;

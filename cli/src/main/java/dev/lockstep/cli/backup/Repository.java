@@ -1,7 +1,7 @@
 package dev.lockstep.cli.backup;
 
-import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;

@@ -1,7 +1,7 @@
 package dev.lockstep.cli.common;
 
-import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.image.Drivers;
+import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.FileDescriptor;
 import java.io.FileOutputStream;

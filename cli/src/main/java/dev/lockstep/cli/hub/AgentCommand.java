@@ -1,7 +1,7 @@
 package dev.lockstep.cli.hub;
 
-import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;

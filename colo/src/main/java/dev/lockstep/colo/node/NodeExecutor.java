@@ -1,7 +1,7 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.block.Closer;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;

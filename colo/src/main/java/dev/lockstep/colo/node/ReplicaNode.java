@@ -1,10 +1,10 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.block.Closer;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;

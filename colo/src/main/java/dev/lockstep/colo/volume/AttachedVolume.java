@@ -1,6 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import dev.lockstep.qmp.BuildVersion;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.PairTls;
@@ -9,6 +8,7 @@ import dev.lockstep.colo.link.Peer;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
