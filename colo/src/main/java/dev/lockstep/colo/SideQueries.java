@@ -12,10 +12,11 @@ import java.util.Map;
 import java.util.stream.Stream;
 
 /// Implements the first release's methods of [Side] with monitor commands.
-@SuppressWarnings("deprecation")
 final class SideQueries {
     private SideQueries() {}
 
+    /// @deprecated implements [Side#exports]
+    @Deprecated
     static List<Side.ExportInfo> exports(Side side) {
         return execute(side, "query-block-exports")
                 .valueStream()
@@ -26,6 +27,8 @@ final class SideQueries {
                 .toList();
     }
 
+    /// @deprecated implements [Side#nodes]
+    @Deprecated
     static List<Side.NodeInfo> nodes(Side side) {
         JsonNode nodes = execute(side, "query-named-block-nodes");
         Map<String, String> namesByFile = new HashMap<>();

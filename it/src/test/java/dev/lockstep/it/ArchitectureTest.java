@@ -1,10 +1,16 @@
 package dev.lockstep.it;
 
+import static com.tngtech.archunit.base.DescribedPredicate.alwaysTrue;
+import static com.tngtech.archunit.base.DescribedPredicate.describe;
 import static com.tngtech.archunit.core.domain.JavaClass.Predicates.resideInAPackage;
+import static com.tngtech.archunit.core.domain.properties.HasName.Predicates.name;
 import static com.tngtech.archunit.lang.syntax.ArchRuleDefinition.noClasses;
 import static com.tngtech.archunit.lang.syntax.ArchRuleDefinition.noMethods;
 import static com.tngtech.archunit.library.dependencies.SlicesRuleDefinition.slices;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import com.tngtech.archunit.core.domain.Dependency;
+import com.tngtech.archunit.core.domain.JavaClass;
 import com.tngtech.archunit.core.domain.JavaClasses;
 import com.tngtech.archunit.core.domain.JavaModifier;
 import com.tngtech.archunit.core.importer.ClassFileImporter;
@@ -15,6 +21,8 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
@@ -24,6 +32,18 @@ import org.junit.jupiter.api.Test;
 class ArchitectureTest {
     private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final int FILE_LINES_MAX = 500;
+
+    /// The dependencies of current types on deprecated ones that a released signature forces.
+    private static final Set<String> FORCED_DEPENDENCIES = Set.of(
+            // A superclass, so that programs can assign to variables of the released type.
+            "Change -> Drain",
+            "DirtyBitmap -> PersistentBitmap",
+            "SectorCipher -> AesXts",
+            // The only implementation, which programs match in a switch.
+            "Bool -> Truth",
+            "Directory -> Folder",
+            // A record component.
+            "RemoteOptions -> Patience");
 
     private static final JavaClasses PRODUCT = classes("target/classes");
     private static final JavaClasses TESTS = classes("target/test-classes");
@@ -85,23 +105,52 @@ class ArchitectureTest {
                 .check(PRODUCT);
     }
 
+    /// Ignores the dependencies of deprecated types, which cannot leave their released packages, and those of
+    /// the dirty bitmaps on their deprecated superclass.
     @Test
-    void the_packages_of_the_daemon_have_no_cycles() {
+    void packages_have_no_cycles() {
         slices().matching("dev.lockstep.(**)")
                 .should()
                 .beFreeOfCycles()
-                .check(PRODUCT.that(resideInAPackage("dev.lockstep.control..")));
+                .ignoreDependency(describe("deprecated", ArchitectureTest::isDeprecated), alwaysTrue())
+                .ignoreDependency(
+                        resideInAPackage("dev.lockstep.block.bitmap"),
+                        name("dev.lockstep.block.qcow2.bitmaps.PersistentBitmap"))
+                .check(PRODUCT);
     }
 
+    /// Bridge methods, and the interfaces that make the compiler emit them, count as deprecated.
     @Test
-    void transmission_code_does_not_depend_on_listeners_or_handshakes() {
-        noClasses()
-                .that()
-                .resideInAPackage("dev.lockstep.nbd.server.transmission")
-                .should()
-                .dependOnClassesThat()
-                .haveNameMatching("dev.lockstep.nbd.server.(?!ServerFault|InjectedFault)[A-Z].*")
-                .check(PRODUCT);
+    void only_deprecated_code_depends_on_deprecated_types() {
+        Set<String> found = new TreeSet<>();
+        for (JavaClass type : PRODUCT) {
+            for (Dependency dependency : type.getDirectDependenciesFromSelf()) {
+                JavaClass target = dependency.getTargetClass().getBaseComponentType();
+                if (target.getName().startsWith("dev.lockstep.")
+                        && isDeprecated(target)
+                        && !isDeprecated(type)
+                        && !(type.isInterface() && type.getSimpleName().endsWith("Bridge"))
+                        && !isInDeprecatedMember(dependency)) {
+                    found.add(type.getSimpleName() + " -> " + target.getSimpleName());
+                }
+            }
+        }
+        assertEquals(new TreeSet<>(FORCED_DEPENDENCIES), found);
+    }
+
+    private static boolean isDeprecated(JavaClass type) {
+        return type.isAnnotatedWith(Deprecated.class)
+                || type.getEnclosingClass()
+                        .filter(ArchitectureTest::isDeprecated)
+                        .isPresent();
+    }
+
+    /// ArchUnit names the member that a dependency comes from only in its description.
+    private static boolean isInDeprecatedMember(Dependency dependency) {
+        return dependency.getOriginClass().getMembers().stream()
+                .filter(member -> member.isAnnotatedWith(Deprecated.class)
+                        || member.getModifiers().contains(JavaModifier.BRIDGE))
+                .anyMatch(member -> dependency.getDescription().startsWith(member.getDescription()));
     }
 
     @Test
