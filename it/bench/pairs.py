@@ -1,7 +1,8 @@
 """Starts replicated pairs on this host for it/bench/pair and it/bench/link: Lockstep's, and QEMU 10's for comparison.
 
 Each pair uses the disks P.raw (primary) and S.raw (secondary) that it finds in a directory, and keeps its
-other files in a subdirectory that is removed when it stops. The nodes talk over TCP on loopback.
+other files in a subdirectory that is removed when it stops. The nodes talk over TCP on loopback, with TLS and a
+pre-shared key, as `lockstep colo init` sets them up.
 """
 
 import contextlib
@@ -86,13 +87,20 @@ def fio(pair, *options, during=None):
 
 
 class Monitor:
-    """A QMP client for a Unix socket's path or a TCP port on loopback."""
+    """A QMP client for a Unix socket's path or a TCP port on loopback. `key` is the file of a port's pre-shared key."""
 
-    def __init__(self, address):
-        is_port = isinstance(address, int)
-        self.socket = socket.socket(socket.AF_INET if is_port else socket.AF_UNIX)
+    def __init__(self, address, key=None):
+        if key:
+            self.socket, tunnel = socket.socketpair()
+            user, secret = key.read_text().strip().split(":")
+            command = f"openssl s_client -quiet -no_ign_eof -nocommands -connect 127.0.0.1:{address} -psk_identity {user} -psk {secret}"
+            with tunnel:
+                subprocess.Popen(command.split(), stdin=tunnel, stdout=tunnel, stderr=subprocess.DEVNULL)
+        else:
+            is_port = isinstance(address, int)
+            self.socket = socket.socket(socket.AF_INET if is_port else socket.AF_UNIX)
+            self.socket.connect(("127.0.0.1", address) if is_port else address)
         self.socket.settimeout(300)
-        self.socket.connect(("127.0.0.1", address) if is_port else address)
         self.stream = self.socket.makefile("rw")
         self.stream.readline()
         self.events = []  # received, and not yet awaited
@@ -168,10 +176,15 @@ class Relay:
 class Pair:
     """The processes of a pair, as a context manager. The guest attaches to `uri`."""
 
+    tls = True
+
     def __init__(self, disks):
         self.disks = disks
         self.run = pathlib.Path(tempfile.mkdtemp(dir=disks))
         self.processes = []
+        self.key = self.run / "keys.psk"
+        self.key.touch(0o600)
+        self.key.write_text(f"qemu:{os.urandom(32).hex()}\n")
         self.attach_guest("P")
 
     def attach_guest(self, node):
@@ -203,6 +216,12 @@ class Pair:
     def checkpoint(self):
         """Empties the buffers, if the pair has any."""
 
+    def cpu_seconds(self):
+        """Returns the CPU time of the processes that are running."""
+        running = (process for process in self.processes if process.poll() is None)
+        stats = (pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split() for process in running)
+        return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+
 
 class Lockstep(Pair):
     """`colo primary` and `colo secondary`. `mode` is sync, checkpoint or colo."""
@@ -211,6 +230,7 @@ class Lockstep(Pair):
         super().__init__(disks)
         self.mode = mode
         self.options = ["--mode", mode] + (["--checkpoint-every", 30] if mode == "checkpoint" else [])
+        self.options += ["--tls-psk", self.key] * self.tls
         self.durable = durable
 
     def buffers(self, name):
@@ -281,7 +301,7 @@ class Nodes(Lockstep):
             "--peer", f"127.0.0.1:{peer}", "--peer-monitor", f"127.0.0.1:{peer_monitor}")
 
     def connect(self, name):
-        return wait_for("a monitor", lambda: Monitor(self.ports[name][1]))
+        return wait_for("a monitor", lambda: Monitor(self.ports[name][1], self.tls and self.key))
 
     def await_state(self, primary, *states):
         monitor = self.connect(primary)
@@ -304,18 +324,19 @@ class Quorum(Pair):
     def serve(self, name, program, nodes, address, export):
         """Starts a QEMU with the node `disk` and further nodes, exports one of them, and returns its monitor."""
         nodes = [f"driver=file,node-name=file,filename={self.disks}/{name}.raw", "driver=raw,node-name=disk,file=file", *nodes]
+        endpoint = "server" if name == "S" else "client"
         self.spawn(
-            qemu(program[0]), *(word for node in nodes for word in ("--blockdev", node)),
+            qemu(program[0]), "--object", f"tls-creds-psk,id=tls,endpoint={endpoint},dir={self.run}", *(word for node in nodes for word in ("--blockdev", node)),
             "--chardev", f"socket,id=monitor,path={self.run}/{name}.mon,server=on,wait=off", *program[1:])
         monitor = wait_for("QEMU", lambda: Monitor(f"{self.run}/{name}.mon"))
-        monitor.execute("nbd-server-start", addr=address)
+        monitor.execute("nbd-server-start", addr=address, **({"tls_creds": "tls"} if self.tls and name == "S" else {}))
         monitor.execute("block-export-add", type="nbd", id="export", node_name=export, name="vm1", writable=True)
         return monitor
 
     def start(self):
         port = free_port()
         self.start_secondary({"type": "inet", "data": {"host": "127.0.0.1", "port": str(port)}})
-        nodes = [f"driver=nbd,node-name=remote,server.type=inet,server.host=127.0.0.1,server.port={port},export=vm1"]
+        nodes = [f"driver=nbd,node-name=remote,server.type=inet,server.host=127.0.0.1,server.port={port},export=vm1" + ",tls-creds=tls" * self.tls]
         if self.GUEST_NODE == "pair":
             nodes.append("driver=quorum,node-name=pair,read-pattern=fifo,vote-threshold=1,children.0=disk,children.1=remote")
         address = {"type": "unix", "data": {"path": f"{self.run}/P.sock"}}
