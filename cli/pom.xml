@@ -70,7 +70,7 @@
             </goals>
             <configuration>
               <executable>java</executable>
-              <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/UpgradeClassFiles.java" "${project.build.directory}/lib"</commandlineArgs>
+              <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/CacheableJars.java" "${project.build.directory}/lib"</commandlineArgs>
             </configuration>
           </execution>
           <execution>

@@ -3,15 +3,24 @@ package dev.lockstep.build;
 import java.io.File;
 import java.io.IOException;
 import java.io.RandomAccessFile;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.security.SecureRandom;
 import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HexFormat;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// Builds the AOT caches that shorten start-up.
 ///
@@ -30,6 +39,7 @@ final class StartCaches {
 
     private static final long POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
 
+    private static final String LOOPBACK = "127.0.0.1";
     private static final String DISK = "nbd+unix:///?socket=socket";
 
     private static final List<String> TOOLS = List.of(
@@ -61,20 +71,20 @@ final class StartCaches {
             "img compare image copied",
             "io -f qcow2 -c write_-q_0_64k -c read_-q_0_64k image");
 
-    /// The command line of the node `%1$s`, whose peer is `%2$s`.
-    private static final String NODE =
-            "colo node --name vm1 --disk %1$s -f raw --mode checkpoint --checkpoint-every 30 --buffers ram"
-                    + " --listen unix:%1$s.nbd --monitor unix:%1$s.qmp --export unix:%1$s.export"
-                    + " --peer unix:%2$s.nbd --peer-monitor unix:%2$s.qmp";
+    /// The command line of the node `%1$s`, whose peer is `%2$s`. `@NAME` stands for a TCP address on loopback.
+    private static final String NODE = "colo node --name vm1 --disk %1$s -f raw --mode sync --tls-psk keys"
+            + " --listen @%1$s.nbd --monitor @%1$s.qmp --export unix:%1$s.export --peer @%2$s.nbd --peer-monitor @%2$s.qmp";
 
-    /// Takes a node through both roles, so that no client waits for class loading in a first switchover.
+    /// Takes a node through both roles under load, so that no client waits for class loading in a first switchover.
     private static final List<String> ROLE_CHANGES = List.of(
-            "colo failover --monitor unix:a.qmp --to latest --force",
-            "colo switchover --monitor unix:a.qmp",
+            "colo failover --monitor @a.qmp --tls-psk keys --to latest --force",
+            "colo switchover --monitor @a.qmp --tls-psk keys",
+            "img bench -q -w -f raw -c 10000 -d 32 nbd+unix:///vm1?socket=b.export",
             "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export",
-            "colo switchover --monitor unix:b.qmp",
+            "colo switchover --monitor @b.qmp --tls-psk keys",
             "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=b.export",
-            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export");
+            "img bench -q -w -f raw -c 10000 -d 32 nbd+unix:///vm1?socket=a.export",
+            "img bench -q -w -f raw -c 5000 -d 1 --flush-interval 10 nbd+unix:///vm1?socket=a.export");
 
     private static final String DAEMON =
             "daemon --chardev socket,id=qmp,path=qmp,server=on,wait=off --monitor chardev=qmp"
@@ -87,36 +97,37 @@ final class StartCaches {
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=mid snapshot-file=top snapshot-node-name=top",
             "ctl --monitor unix:qmp block-commit job-id=job device=top top-node=mid",
             "ctl --monitor unix:qmp query-named-block-nodes",
-            "colo status --monitor unix:a.qmp",
-            "colo status --json --monitor unix:a.qmp");
+            "colo status --monitor @a.qmp --tls-psk keys",
+            "colo status --json --monitor @a.qmp --tls-psk keys");
 
     /// The JVM that will run the program: this one, or `-Druntime=DIRECTORY`.
     private final String runtime = System.getProperty("runtime", System.getProperty("java.home"));
 
     private final Path target;
     private final List<String> options;
-    private final Path workDirectory;
+    private final Map<String, String> addresses = new HashMap<>();
+    private final Path directory;
 
-    private StartCaches(Path target, List<String> options, Path workDirectory) {
+    private StartCaches(Path target, List<String> options, Path directory) {
         this.target = target;
         this.options = options;
-        this.workDirectory = workDirectory;
+        this.directory = directory;
     }
 
     /// Builds the caches.
     public static void main(String[] arguments) throws IOException, InterruptedException {
         List<String> given = List.of(arguments);
         Path target = Path.of(given.getFirst()).toAbsolutePath();
-        Path workDirectory = Files.createTempDirectory("lockstep-rehearsal");
+        Path directory = Files.createTempDirectory("lockstep-rehearsal");
         try {
-            new StartCaches(target, given.subList(1, given.size()), workDirectory).make();
+            new StartCaches(target, given.subList(1, given.size()), directory).make();
         } finally {
-            try (DirectoryStream<Path> left = Files.newDirectoryStream(workDirectory)) {
+            try (DirectoryStream<Path> left = Files.newDirectoryStream(directory)) {
                 for (Path file : left) {
                     Files.delete(file);
                 }
             }
-            Files.delete(workDirectory);
+            Files.delete(directory);
         }
     }
 
@@ -126,9 +137,11 @@ final class StartCaches {
         makeDisk("a");
         makeDisk("b");
         makeDisk("base");
+        makeKey();
+        choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp");
         Process daemon = start("daemon", List.of(DAEMON));
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
-        Process node = start("pair", List.of(NODE.formatted("a", "b")));
+        Process node = launch("pair", List.of("-XX:AOTCacheOutput=" + target.resolve("pair.new"), "-XX:+AOTRecordTraining"), List.of(NODE.formatted("a", "b")));
         Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
         if (listens(server, "socket")) {
             keep("tools", start("tools", TOOLS));
@@ -159,17 +172,40 @@ final class StartCaches {
     }
 
     private void makeDisk(String name) throws IOException {
-        try (RandomAccessFile disk = new RandomAccessFile(workDirectory.resolve(name).toFile(), "rw")) {
+        try (RandomAccessFile disk = new RandomAccessFile(directory.resolve(name).toFile(), "rw")) {
             disk.setLength(DISK_BYTES);
             disk.write("Not empty.".getBytes(StandardCharsets.UTF_8));
         }
+    }
+
+    private void makeKey() throws IOException {
+        byte[] key = new byte[32];
+        new SecureRandom().nextBytes(key);
+        Path file = Files.createFile(
+                directory.resolve("keys"), PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------")));
+        Files.writeString(file, "qemu:" + HexFormat.of().formatHex(key) + "\n");
+    }
+
+    private void choosePorts(String... names) throws IOException {
+        List<ServerSocket> held = new ArrayList<>();
+        for (String name : names) {
+            held.add(new ServerSocket(0, 1, InetAddress.ofLiteral(LOOPBACK)));
+            addresses.put(name, LOOPBACK + ":" + held.getLast().getLocalPort());
+        }
+        for (ServerSocket socket : held) {
+            socket.close();
+        }
+    }
+
+    private String withAddresses(String command) {
+        return Stream.of(command.split(" ")).map(word -> addresses.getOrDefault(word, word)).collect(Collectors.joining(" "));
     }
 
     /// Polls for a server's socket.
     private boolean listens(Process server, String socket) {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(LIMIT_SECONDS);
         while (System.nanoTime() < deadline && server.isAlive()) {
-            if (Files.exists(workDirectory.resolve(socket))) {
+            if (Files.exists(directory.resolve(socket))) {
                 return true;
             }
             LockSupport.parkNanos(POLL_NANOS);
@@ -189,10 +225,10 @@ final class StartCaches {
         line.addAll(options);
         line.addAll(moreOptions);
         line.add("dev.lockstep.cli.Rehearsal");
-        line.addAll(commands);
+        commands.forEach(command -> line.add(withAddresses(command)));
         File log = target.resolve(name + ".log").toFile();
         return new ProcessBuilder(line)
-                .directory(workDirectory.toFile())
+                .directory(directory.toFile())
                 .redirectErrorStream(true)
                 .redirectOutput(log)
                 .start();

@@ -1,7 +1,9 @@
 package dev.lockstep.build;
 
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.io.OutputStream;
 import java.io.UncheckedIOException;
 import java.lang.classfile.ClassBuilder;
 import java.lang.classfile.ClassElement;
@@ -14,25 +16,29 @@ import java.lang.classfile.MethodTransform;
 import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.file.DirectoryStream;
+import java.nio.file.FileSystem;
+import java.nio.file.FileSystems;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.util.ArrayList;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
 import java.util.jar.JarOutputStream;
+import java.util.jar.Manifest;
 
-/// Gives the classes of old libraries a class file version that the JVM's cache of classes takes.
+/// Rewrites the libraries whose classes the AOT caches would leave out. Their code stays unchanged.
 ///
-/// The cache leaves out classes of before version 50 (Java 6), whose bytecode has to be verified by
-/// the old verifier at every start, and with them each lambda that implements one of their
-/// interfaces. picocli's are of version 49, and are most of what the program needs to read its
-/// command line. The bytecode stays as it is; the stack maps that newer verifiers want are added.
+/// - A class older than version 50 (Java 6) is verified at every start, and each lambda that refers to
+///   it is generated again. picocli's classes get stack maps and that version.
+/// - The signature of a signed jar is verified at every start. Bouncy Castle's are removed; only the
+///   registration as a JCE provider needs them, and Lockstep uses the JDK's ciphers.
 ///
-/// The build runs this file as it stands, before the rehearsal: `java UpgradeClassFiles.java
-/// DIRECTORY`. Jars without such classes are not touched.
-final class UpgradeClassFiles {
+/// The build runs this source file before the training runs: `java CacheableJars.java DIRECTORY`.
+final class CacheableJars {
     /// The first version with stack maps.
     private static final int FIRST_CACHED = 50;
 
@@ -40,19 +46,44 @@ final class UpgradeClassFiles {
 
     private final ClassFile classFile;
 
-    /// @param jar what knows how the classes of a jar are related
-    private UpgradeClassFiles(ClassLoader jar) {
+    /// @param jar resolves the class hierarchy
+    private CacheableJars(ClassLoader jar) {
         classFile = ClassFile.of(
                 ClassFile.StackMapsOption.GENERATE_STACK_MAPS,
                 ClassFile.ClassHierarchyResolverOption.of(ClassHierarchyResolver.ofResourceParsing(jar)));
     }
 
-    /// Upgrades the jars of a directory.
+    /// Upgrades the jars of a folder.
     public static void main(String[] arguments) throws IOException {
         try (DirectoryStream<Path> jars = Files.newDirectoryStream(Path.of(arguments[0]), "*.jar")) {
             for (Path jar : jars) {
-                upgrade(jar);
+                if (!removeSignature(jar)) {
+                    upgrade(jar);
+                }
             }
+        }
+    }
+
+    /// Removes the signature files and the manifest's digests, and returns whether there were any.
+    private static boolean removeSignature(Path jar) throws IOException {
+        try (FileSystem content = FileSystems.newFileSystem(jar)) {
+            List<Path> signatures = new ArrayList<>();
+            try (DirectoryStream<Path> files = Files.newDirectoryStream(content.getPath("META-INF"), "*.{SF,DSA,RSA,EC}")) {
+                files.forEach(signatures::add);
+            }
+            if (signatures.isEmpty()) {
+                return false;
+            }
+            for (Path signature : signatures) {
+                Files.delete(signature);
+            }
+            Path file = content.getPath(JarFile.MANIFEST_NAME);
+            Manifest manifest = new Manifest(new ByteArrayInputStream(Files.readAllBytes(file)));
+            manifest.getEntries().clear();
+            try (OutputStream output = Files.newOutputStream(file)) {
+                manifest.write(output);
+            }
+            return true;
         }
     }
 
@@ -64,7 +95,7 @@ final class UpgradeClassFiles {
         Path upgraded = jar.resolveSibling(jar.getFileName() + ".upgraded");
         try (URLClassLoader loader = new URLClassLoader(new URL[] {jar.toUri().toURL()});
                 JarOutputStream output = new JarOutputStream(Files.newOutputStream(upgraded))) {
-            UpgradeClassFiles upgrade = new UpgradeClassFiles(loader);
+            CacheableJars upgrade = new CacheableJars(loader);
             for (Map.Entry<String, byte[]> entry : entries.entrySet()) {
                 byte[] bytes = entry.getValue();
                 output.putNextEntry(new JarEntry(entry.getKey()));
@@ -96,7 +127,7 @@ final class UpgradeClassFiles {
 
     private byte[] upgraded(byte[] bytes) {
         ClassModel model = classFile.parse(bytes);
-        return classFile.transformClass(model, UpgradeClassFiles::accept);
+        return classFile.transformClass(model, CacheableJars::accept);
     }
 
     private static void accept(ClassBuilder builder, ClassElement element) {
