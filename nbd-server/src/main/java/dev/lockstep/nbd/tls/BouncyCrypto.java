@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.tls;
 
 import java.io.IOException;
+import java.security.GeneralSecurityException;
 import java.security.PrivateKey;
 import java.security.PublicKey;
 import java.security.SecureRandom;
@@ -9,6 +10,7 @@ import org.bouncycastle.jcajce.util.DefaultJcaJceHelper;
 import org.bouncycastle.tls.crypto.Tls13Verifier;
 import org.bouncycastle.tls.crypto.TlsStreamSigner;
 import org.bouncycastle.tls.crypto.TlsStreamVerifier;
+import org.bouncycastle.tls.crypto.impl.TlsAEADCipherImpl;
 import org.bouncycastle.tls.crypto.impl.jcajce.JcaTlsCrypto;
 import org.jspecify.annotations.Nullable;
 
@@ -24,6 +26,14 @@ final class BouncyCrypto extends JcaTlsCrypto {
     /// The JDK has a single name for all RSASSA-PSS signatures; the digest is a parameter.
     private static String jdkName(String algorithm) {
         return algorithm.endsWith("WITHRSAANDMGF1") ? "RSASSA-PSS" : algorithm;
+    }
+
+    @Override
+    protected TlsAEADCipherImpl createAEADCipher(
+            String transformation, String algorithm, int keyBytes, boolean encrypts) throws GeneralSecurityException {
+        return transformation.equals(AesGcm.TRANSFORMATION)
+                ? new AesGcm(encrypts)
+                : super.createAEADCipher(transformation, algorithm, keyBytes, encrypts);
     }
 
     @Override

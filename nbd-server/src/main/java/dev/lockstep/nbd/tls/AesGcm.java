@@ -1,0 +1,58 @@
+package dev.lockstep.nbd.tls;
+
+import java.io.IOException;
+import java.security.GeneralSecurityException;
+import javax.crypto.Cipher;
+import javax.crypto.SecretKey;
+import javax.crypto.spec.GCMParameterSpec;
+import javax.crypto.spec.SecretKeySpec;
+import org.bouncycastle.tls.AlertDescription;
+import org.bouncycastle.tls.TlsFatalAlert;
+import org.bouncycastle.tls.crypto.impl.TlsAEADCipherImpl;
+import org.jspecify.annotations.Nullable;
+
+/// Encrypts or decrypts the records of one direction with the JDK's AES-GCM. Not thread-safe.
+///
+/// Bouncy Castle's own adapter searches the security providers for each record.
+final class AesGcm implements TlsAEADCipherImpl {
+    static final String TRANSFORMATION = "AES/GCM/NoPadding";
+
+    private final Cipher cipher;
+    private final int mode;
+    private @Nullable SecretKey key;
+
+    AesGcm(boolean encrypts) throws GeneralSecurityException {
+        cipher = Cipher.getInstance(TRANSFORMATION);
+        mode = encrypts ? Cipher.ENCRYPT_MODE : Cipher.DECRYPT_MODE;
+    }
+
+    @Override
+    public void setKey(byte[] bytes, int offset, int length) {
+        key = new SecretKeySpec(bytes, offset, length, "AES");
+    }
+
+    @Override
+    public void init(byte[] nonce, int tagBytes) throws IOException {
+        try {
+            cipher.init(mode, key, new GCMParameterSpec(tagBytes * Byte.SIZE, nonce));
+        } catch (GeneralSecurityException e) {
+            throw new TlsFatalAlert(AlertDescription.internal_error, e);
+        }
+    }
+
+    @Override
+    public int getOutputSize(int inputBytes) {
+        return cipher.getOutputSize(inputBytes);
+    }
+
+    @Override
+    public int doFinal(byte[] additionalData, byte[] input, int offset, int length, byte[] output, int outputOffset)
+            throws IOException {
+        try {
+            cipher.updateAAD(additionalData);
+            return cipher.doFinal(input, offset, length, output, outputOffset);
+        } catch (GeneralSecurityException e) {
+            throw new TlsFatalAlert(AlertDescription.bad_record_mac, e);
+        }
+    }
+}
