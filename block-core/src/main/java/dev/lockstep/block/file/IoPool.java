@@ -55,6 +55,13 @@ public final class IoPool {
         }
     }
 
+    /// Starts a task on a platform thread. The caller bounds the number of its tasks.
+    ///
+    /// @hidden
+    public static void start(Runnable task) {
+        THREADS.execute(task);
+    }
+
     /// A submitted call. `completion` publishes its result.
     private static final class Task<T extends @Nullable Object> implements Runnable {
         private final IoCall<T> call;

@@ -6,6 +6,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.Flusher;
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Startable;
@@ -17,6 +18,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
@@ -128,6 +130,10 @@ final class WatchedDisk {
     final class Device extends FilterDevice implements Startable, IoGuard {
         private final String name = description();
         private final Set<Thread> waiters = ConcurrentHashMap.newKeySet();
+
+        /// Lets one flush at a time use a platform thread.
+        private final Semaphore flushThread = new Semaphore(1);
+
         private volatile boolean abandoned;
 
         private Device(Gate disk) {
@@ -219,7 +225,19 @@ final class WatchedDisk {
 
         @Override
         public Pending startFlush() {
-            return start(name, Failure.NO_RANGE, child::flush);
+            if (!flushThread.tryAcquire()) {
+                return start(name, Failure.NO_RANGE, child::flush);
+            }
+            // A virtual thread would pass the sync on to a platform thread, which costs two more wake-ups.
+            Call call = new Call(watchdog.begin(name, Failure.NO_RANGE), () -> {
+                try {
+                    child.flush();
+                } finally {
+                    flushThread.release();
+                }
+            });
+            IoPool.start(call);
+            return call;
         }
 
         @Override
