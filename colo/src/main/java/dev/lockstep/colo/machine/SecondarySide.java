@@ -117,6 +117,12 @@ final class SecondarySide {
         // Two nodes that wait for each other's reply would otherwise both time out.
         boolean waitsForPeer =
                 t.node.operation instanceof Operation.Negotiating || t.node.operation instanceof Operation.Joining;
+        if (event.request() instanceof Message.Join
+                && t.node.operation instanceof Operation.Joining own
+                && own.stage() == Operation.Joining.Stage.JOINING) {
+            t.reject(requester, "the peer is beginning a session of its own");
+            return;
+        }
         if (!t.node.isIdle() && !(waitsForPeer && event.request() instanceof Message.Query)) {
             t.defer(event);
             return;
