@@ -102,12 +102,18 @@ final class RoleNegotiation {
             Joining.begin(t, Operation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED);
         } else if (CrashRecovery.copiesBack(t, known) && !CrashRecovery.hasGivenUpJoining(t, known)) {
             Joining.begin(t, Operation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.FULL);
-        } else if (theirs.standing() == Standing.INCONSISTENT) {
+        } else if (theirs.standing() == Standing.INCONSISTENT && !mayCompleteResync(t.record(), theirs)) {
             Promotion.resumeRole(t);
         } else {
             long call = t.send(new Message.PeerStale(t.branch(t.random())));
             t.node.operation = new Operation.Negotiating(Operation.Negotiating.Stage.OUTDATING, call, Requester.SELF);
         }
+    }
+
+    /// Whether the request that ends the peer's resync may still be on its way, and would make the peer eligible for promotion.
+    private static boolean mayCompleteResync(DurableRecord ours, DurableRecord theirs) {
+        return ours.standing() == Standing.CHECKPOINTING
+                && ours.identity().generation().equals(theirs.identity().generation());
     }
 
     /// Holds the guest of a node that last served alone until it has tried to reach its peer. Its monitor

@@ -63,8 +63,7 @@ class SimulationTest {
     void a_pair_without_an_operator_is_in_sync_again_once_faults_end() {
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 10); history++) {
             long seed = SEED + history;
-            World world = new World(
-                    seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+            World world = world(seed);
             assertDoesNotThrow(() -> world.runUnattended(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
         }
     }
@@ -75,13 +74,23 @@ class SimulationTest {
         int revoked = 0;
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 20); history++) {
             long seed = SEED + history;
-            World world = new World(
-                    seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+            World world = world(seed);
             assertDoesNotThrow(() -> world.serveClients(CLIENT_MOVES), () -> "-Dlockstep.seed=" + seed);
             resent += world.clients.resent;
             revoked += world.clients.revoked;
         }
         assertTrue(HISTORIES == 1 || (resent > 0 && revoked > 0), "no write was resent, or none was rejected");
+    }
+
+    /// These histories are too rare for the default number. They hold only as long as the simulation makes the same moves.
+    @Test
+    void the_end_of_a_resync_that_arrives_after_a_restart_and_two_crossing_joins_are_survived() {
+        assertDoesNotThrow(() -> world(30_152_897).serveClients(CLIENT_MOVES));
+        assertDoesNotThrow(() -> world(30_153_005).runUnattended(3 * MOVES));
+    }
+
+    private static World world(long seed) {
+        return new World(seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
     }
 
     @Test
