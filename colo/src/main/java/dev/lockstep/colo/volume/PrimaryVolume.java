@@ -244,7 +244,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     }
 
     @Override
-    public boolean confirmsFailure(BlockDevice device) {
+    public boolean confirmsFailure(BlockDevice device, BlockException error) {
         return !closed && !(device instanceof Gate gate && gate.failure() != null);
     }
 

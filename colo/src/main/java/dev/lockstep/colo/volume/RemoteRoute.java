@@ -179,9 +179,10 @@ final class RemoteRoute implements Route, AutoCloseable {
 
     /// An error is the primary's answer if the connection is intact and the primary still offers its export.
     @Override
-    public boolean confirmsFailure(BlockDevice device) {
+    public boolean confirmsFailure(BlockDevice device, BlockException error) {
         Gate connection = (Gate) device;
-        if (closed || isLost(connection)) {
+        // The requests of a lost connection fail before the device records the loss. NBD has no such error codes.
+if (closed || error.kind() == Kind.GONE || error.kind() == Kind.TIMEOUT || isLost(connection)) {
             return false;
         }
         Nonce writeToken = writers.get(connection);

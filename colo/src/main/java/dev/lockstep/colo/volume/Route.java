@@ -29,5 +29,5 @@ public interface Route {
     /// Whether the error of a request is the primary's answer. Otherwise the request is sent again. It may block.
     ///
     /// @param device the device of this route that failed
-    boolean confirmsFailure(BlockDevice device);
+    boolean confirmsFailure(BlockDevice device, BlockException error);
 }

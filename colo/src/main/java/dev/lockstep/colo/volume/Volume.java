@@ -329,7 +329,7 @@ public final class Volume implements AutoCloseable {
             device = write ? client.writer(route) : route.reader(client.disk());
             return request.run(device, current.number());
         } catch (BlockException e) {
-            if (device == null ? e.kind() == Kind.DENIED : route.confirmsFailure(device)) {
+            if (device == null ? e.kind() == Kind.DENIED : route.confirmsFailure(device, e)) {
                 throw e;
             }
             if (write && device != null) {
