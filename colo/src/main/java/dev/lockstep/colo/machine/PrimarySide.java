@@ -262,8 +262,10 @@ final class PrimarySide {
 
     private static void execute(Transition t, Event.OperatorCommand command) {
         Requester requester = new Requester.Operator(command.request());
+        // A record that is being stored may begin to hold writes, for which the stop would then wait.
         if (command.order() instanceof Order.Quit
                 && t.node.operation instanceof Operation.Joining operation
+                && operation.stage() != Operation.Joining.Stage.STORING
                 && operation.plan().purpose().isOptional()) {
             Joining.abandon(t, operation, "the node was asked to stop");
         }

@@ -110,7 +110,8 @@ final class RoleNegotiation {
         }
     }
 
-    /// Whether the request that ends the peer's resync may still be on its way, and would make the peer eligible for promotion.
+    /// Whether the request that ends the peer's resync may still be on its way, and would make the peer eligible for
+    /// promotion.
     private static boolean mayCompleteResync(DurableRecord ours, DurableRecord theirs) {
         return ours.standing() == Standing.CHECKPOINTING
                 && ours.identity().generation().equals(theirs.identity().generation());

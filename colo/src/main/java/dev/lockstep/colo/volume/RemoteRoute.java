@@ -182,7 +182,7 @@ final class RemoteRoute implements Route, AutoCloseable {
     public boolean confirmsFailure(BlockDevice device, BlockException error) {
         Gate connection = (Gate) device;
         // The requests of a lost connection fail before the device records the loss. NBD has no such error codes.
-if (closed || error.kind() == Kind.GONE || error.kind() == Kind.TIMEOUT || isLost(connection)) {
+        if (closed || error.kind() == Kind.GONE || error.kind() == Kind.TIMEOUT || isLost(connection)) {
             return false;
         }
         Nonce writeToken = writers.get(connection);

@@ -126,8 +126,9 @@ final class Invariants {
             world.peer(host).hasUnreplicatedWrites &=
                     !isInGeneration(world.peer(host), record.identity().generation());
             // A join without a copy has found the disks equal, although its reply may have been lost.
-            host.hasUnreplicatedWrites &= !isInGeneration(world.peer(host), record.identity().generation())
-                    || !Arrays.equals(host.disk, world.peer(host).disk);
+            host.hasUnreplicatedWrites &=
+                    !isInGeneration(world.peer(host), record.identity().generation())
+                            || !Arrays.equals(host.disk, world.peer(host).disk);
             // A join's commit point is this record, whether or not its session ever opens.
             host.everJoined = true;
             host.staleNoticeReceived = false;

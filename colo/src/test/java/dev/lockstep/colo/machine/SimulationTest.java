@@ -82,11 +82,13 @@ class SimulationTest {
         assertTrue(HISTORIES == 1 || (resent > 0 && revoked > 0), "no write was resent, or none was rejected");
     }
 
-    /// These histories are too rare for the default number. They hold only as long as the simulation makes the same moves.
+    /// These histories are too rare for the default number. They hold only as long as the simulation makes the same
+    /// moves.
     @Test
-    void the_end_of_a_resync_that_arrives_after_a_restart_and_two_crossing_joins_are_survived() {
-        assertDoesNotThrow(() -> world(30_152_897).serveClients(CLIENT_MOVES));
-        assertDoesNotThrow(() -> world(30_153_005).runUnattended(3 * MOVES));
+    void rare_races_are_survived() {
+        assertDoesNotThrow(() -> world(30_152_897).serveClients(CLIENT_MOVES), "a resync ends after a restart");
+        assertDoesNotThrow(() -> world(30_153_005).runUnattended(3 * MOVES), "two joins cross");
+        assertDoesNotThrow(() -> world(30_165_829).runUnattended(3 * MOVES), "a stop arrives while a join is stored");
     }
 
     private static World world(long seed) {
