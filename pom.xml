@@ -13,8 +13,9 @@
     <module>nbd-server</module>
     <module>nbd-junit</module>
     <module>control</module>
-    <module>repagent</module>
     <module>colo</module>
+    <module>repagent</module>
+    <module>colo-all</module>
     <module>colo-junit</module>
     <module>cli</module>
     <module>it</module>
@@ -106,6 +107,11 @@
       <dependency>
         <groupId>dev.lockstep</groupId>
         <artifactId>control</artifactId>
+        <version>${project.version}</version>
+      </dependency>
+      <dependency>
+        <groupId>dev.lockstep</groupId>
+        <artifactId>colo-core</artifactId>
         <version>${project.version}</version>
       </dependency>
       <dependency>

@@ -6,17 +6,17 @@
     <artifactId>lockstep-parent</artifactId>
     <version>0.2.0-SNAPSHOT</version>
   </parent>
-  <artifactId>colo</artifactId>
+  <artifactId>colo-core</artifactId>
   <description>Replication: a disk on a primary and its copy on a secondary.</description>
+
+  <properties>
+    <lockstep.module>dev.lockstep.colo</lockstep.module>
+  </properties>
 
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>
       <artifactId>control</artifactId>
-    </dependency>
-    <dependency>
-      <groupId>dev.lockstep</groupId>
-      <artifactId>repagent</artifactId>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -103,7 +103,7 @@
         </dependency>
         <dependency>
           <groupId>dev.lockstep</groupId>
-          <artifactId>colo</artifactId>
+          <artifactId>colo-core</artifactId>
           <version>${project.version}</version>
         </dependency>
         <dependency>

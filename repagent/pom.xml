@@ -9,11 +9,15 @@
   <artifactId>repagent</artifactId>
   <description>Continuous data protection: the agent that replicates disks asynchronously, and the hub that keeps their recovery points.</description>
 
-  <!-- Closing, PairTls and Release are shared with the pair. They keep their released package, dev.lockstep.colo. -->
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>
       <artifactId>control</artifactId>
+    </dependency>
+    <dependency>
+      <!-- Only for PairTls, which the released HubOptions contains. -->
+      <groupId>dev.lockstep</groupId>
+      <artifactId>colo-core</artifactId>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -25,7 +25,8 @@ import org.jspecify.annotations.Nullable;
 /// commands are Lockstep's own.
 ///
 /// @param side supplies the node at each command, so that the monitor can listen before the node exists
-record PairCommands(Supplier<Side> side) {
+/// @hidden
+public record PairCommands(Supplier<Side> side) {
     private record SetReplication(
             @Argument("False stops replication. True only checks that it is running.")
             boolean enable,
@@ -75,7 +76,7 @@ record PairCommands(Supplier<Side> side) {
             @Argument("The name of the disk, if the pair has several.") @Nullable
             String disk) {}
 
-    List<Command<?>> commands() {
+    public List<Command<?>> commands() {
         return List.of(
                 Command.query(
                         "query-status",

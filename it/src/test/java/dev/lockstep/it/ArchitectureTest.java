@@ -20,8 +20,10 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Random;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
@@ -92,6 +94,30 @@ class ArchitectureTest {
                 .dependOnClassesThat()
                 .haveNameMatching("dev.lockstep.cli.(?!common[.]|server[.]).*")
                 .check(PRODUCT);
+    }
+
+    @Test
+    void the_agent_and_the_hub_share_only_the_tls_settings_with_the_pair() {
+        noClasses()
+                .that()
+                .resideInAPackage("dev.lockstep.repagent..")
+                .should()
+                .dependOnClassesThat()
+                .haveNameMatching("dev.lockstep.colo.(?!PairTls$).*")
+                .check(PRODUCT);
+    }
+
+    /// The module path rejects a package that lies in two jars.
+    @Test
+    void no_package_is_split_between_modules() {
+        Map<String, Set<Path>> modules = new TreeMap<>();
+        for (JavaClass type : PRODUCT) {
+            Path file = Path.of(type.getSource().orElseThrow().getUri());
+            modules.computeIfAbsent(type.getPackageName(), _ -> new TreeSet<>())
+                    .add(ROOT.relativize(file).getName(0));
+        }
+        modules.values().removeIf(found -> found.size() == 1);
+        assertEquals(Map.of(), modules);
     }
 
     @Test

@@ -79,6 +79,7 @@ class PackageIT {
         }
         try (Stream<Path> jars = Files.list(home.resolve("cli/target/lib"))) {
             jars.map(jar -> jar.getFileName().toString())
+                    .filter(jar -> !jar.startsWith("colo-core-"))
                     .filter(jar -> !Files.exists(Lockstep.ROOT.resolve(jar.replaceFirst("-[0-9].*", "/pom.xml"))))
                     .forEach(jar -> assertTrue(notices.contains(" " + jar.split("-", 2)[0] + "-"), jar));
         }

@@ -9,7 +9,6 @@ import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.nbd.tls.TlsCredentials.Endpoint;
 import java.io.IOException;
 import java.nio.file.Path;
-import org.jspecify.annotations.NullMarked;
 import org.jspecify.annotations.Nullable;
 
 /// The TLS configuration of a pair's node, a hub, an agent or a control command. TLS applies to every TCP
@@ -19,7 +18,6 @@ import org.jspecify.annotations.Nullable;
 /// @param server the credentials for incoming connections; null for no TLS
 /// @param client the credentials for outgoing connections; null exactly if `server` is null
 /// @param hostname the name expected in the peer's certificate; null for the host connected to
-@NullMarked
 public record PairTls(
         @Nullable TlsCredentials server,
         @Nullable TlsCredentials client,

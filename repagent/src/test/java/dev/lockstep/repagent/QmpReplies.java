@@ -1,10 +1,13 @@
-package dev.lockstep.colo;
+package dev.lockstep.repagent;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.PairCommands;
+import dev.lockstep.colo.Side;
+import dev.lockstep.colo.Status;
 import dev.lockstep.colo.vm.VmCommands;
 import dev.lockstep.colo.vm.VmStatus;
 import dev.lockstep.control.command.Command;

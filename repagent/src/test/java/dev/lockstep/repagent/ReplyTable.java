@@ -1,4 +1,4 @@
-package dev.lockstep.colo;
+package dev.lockstep.repagent;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.Json;

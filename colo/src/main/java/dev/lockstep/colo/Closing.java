@@ -2,13 +2,11 @@ package dev.lockstep.colo;
 
 import dev.lockstep.block.Closer;
 import java.io.IOException;
-import org.jspecify.annotations.NullMarked;
 
 /// A stack of resources that are closed in reverse order, each once.
 ///
 /// @deprecated not part of replication; use try-with-resources
 @Deprecated
-@NullMarked
 public final class Closing implements AutoCloseable {
     private final Closer closer = new Closer();
 

@@ -1,4 +1,4 @@
-package dev.lockstep.colo;
+package dev.lockstep.repagent;
 
 import static java.util.stream.Collectors.joining;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -6,6 +6,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.colo.PairCommands;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.Side;
 import dev.lockstep.colo.vm.Supervisor;
 import dev.lockstep.colo.vm.VmCommands;
 import dev.lockstep.control.Daemon;

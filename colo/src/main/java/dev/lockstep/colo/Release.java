@@ -2,13 +2,11 @@ package dev.lockstep.colo;
 
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
-import org.jspecify.annotations.NullMarked;
 
 /// The version of Lockstep.
 ///
 /// @deprecated use `QmpServer.class.getPackage().getImplementationVersion()`
 @Deprecated
-@NullMarked
 public final class Release {
     /// The version string; `0.0.0-unpackaged` for classes that are not in a jar.
     public static final String VERSION = BuildVersion.VERSION;
