@@ -22,7 +22,7 @@ public final class InlineWaits {
     private static final int LATE_MAX = 9;
 
     /// Allows up to 1024 inline requests between probes.
-    private static final int CALM_MAX = 7;
+    private static final int UNCONTENDED_MAX = 7;
 
     /// How many probes must run alone after one that did not.
     private static final int CONTENTION_PENALTY = 8;
@@ -36,13 +36,13 @@ public final class InlineWaits {
     private volatile boolean handingOver;
 
     /// Whether a request arrived while another was in flight.
-    private volatile boolean crowded;
+    private volatile boolean contended;
 
     /// The inline requests left before the next probe.
     private volatile int alone;
 
     /// The consecutive probes that ran alone, minus [#CONTENTION_PENALTY] after one that did not.
-    private volatile int calm;
+    private volatile int uncontended;
 
     /// When the last handed-over request started.
     private volatile long beganNanos;
@@ -56,7 +56,7 @@ public final class InlineWaits {
     public boolean mayWait() {
         int left = alone;
         if (handingOver || underWay.get() > 0) {
-            crowded = true;
+            contended = true;
             return false;
         }
         if (left == 0 || System.nanoTime() - pausedUntilNanos < 0) {
@@ -94,9 +94,9 @@ public final class InlineWaits {
     /// Records that a handed-over request has completed.
     public void ends() {
         if (underWay.decrementAndGet() == 0) {
-            int times = crowded ? -CONTENTION_PENALTY : Math.min(calm + 1, CALM_MAX);
-            crowded = false;
-            calm = times;
+            int times = contended ? -CONTENTION_PENALTY : Math.min(uncontended + 1, UNCONTENDED_MAX);
+            contended = false;
+            uncontended = times;
             alone = times > 0 && System.nanoTime() - beganNanos < NANOS ? 8 << times : 0;
         }
     }

@@ -153,7 +153,6 @@ public final class PagePipe implements Closeable {
 
     /// @deprecated use [#spliceFrom]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public boolean lend(int file, long offset, int length) {
         return spliceFrom(file, offset, length);
     }

@@ -97,7 +97,7 @@ public final class Main implements Callable<Integer> {
     public static void main(String[] typed) {
         StandardStreams.occupy();
         String[] arguments = VmCommand.withDefaultCommand(CalledAs.PROCESS.commandLine(typed));
-        CalledAs.PROCESS.speak();
+        CalledAs.PROCESS.installTranslation();
         EarlyEnd.expect(arguments);
         if (arguments.length > 0 && arguments[0].equals("img")) {
             // Bind the C library in parallel with parsing. In a server, the signal thread does

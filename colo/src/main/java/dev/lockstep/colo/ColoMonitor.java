@@ -125,7 +125,7 @@ public final class ColoMonitor implements AutoCloseable {
 
     /// Emits the quorum event for a failure of one of the pair's disks.
     public void report(QuorumEvent event) {
-        quorums.tell(event);
+        quorums.emit(event);
     }
 
     /// Emits `COLO_EXIT`.
@@ -166,7 +166,6 @@ public final class ColoMonitor implements AutoCloseable {
     ///
     /// @deprecated use [#report]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void quorumReportBad(
             QuorumOperation operation, @Nullable String error, String nodeName, long offset, long length) {
         report(new QuorumEvent.ReportBad(
@@ -177,7 +176,6 @@ public final class ColoMonitor implements AutoCloseable {
     ///
     /// @deprecated use [#report]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void quorumFailure(String reference, long offset, long length) {
         report(new QuorumEvent.Failure(reference, offset, length));
     }

@@ -68,7 +68,6 @@ public record PrimaryOptions(
     ///
     /// @deprecated use the form that takes [Disks]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public PrimaryOptions(
             String name,
             Path disk,

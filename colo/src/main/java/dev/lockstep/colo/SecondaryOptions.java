@@ -119,7 +119,6 @@ public record SecondaryOptions(
 
         /// @deprecated use [#isLowOnSpace]
         @Deprecated
-        @SuppressWarnings("InlineMeSuggester")
         default boolean lackRoom() {
             return isLowOnSpace();
         }
@@ -206,7 +205,6 @@ public record SecondaryOptions(
     ///
     /// @deprecated use [Buffers#defaultLimitBytes]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public static long defaultLimitBytes(Buffers buffers) {
         return buffers.defaultLimitBytes();
     }
@@ -215,7 +213,6 @@ public record SecondaryOptions(
     ///
     /// @deprecated use `NodeOptions`
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public SecondaryOptions(
             String name,
             Path disk,

@@ -196,7 +196,6 @@ public record Status(
         ///
         /// @deprecated use the form that takes the time left
         @Deprecated
-        @SuppressWarnings("InlineMeSuggester")
         public SyncProgress(long copiedBytes, long totalBytes) {
             this(copiedBytes, totalBytes, 0);
         }
@@ -249,7 +248,6 @@ public record Status(
     ///
     /// @deprecated use the form that takes a list of disks
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public Status(
             String name,
             Role role,

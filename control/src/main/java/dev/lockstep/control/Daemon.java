@@ -103,7 +103,7 @@ public final class Daemon implements Closeable {
         Names names = new Names(graph, table, devices);
         jobs = new JobCommands(monitor::event);
         Registry drivers = Drivers.all(objects)
-                .with("quorum", new QuorumOpener(quorums::tell))
+                .with("quorum", new QuorumOpener(quorums::emit))
                 .with("nbd", new NbdOpener(objects::findCredentials).withDescriptors(descriptors::take))
                 .withNodeAliases(names::nodeNameOf);
         nodes = new NodeCommands(names, drivers, jobs, new CorruptionEvents(monitor, names)::watch);

@@ -22,7 +22,7 @@ public final class QuorumEvents {
     }
 
     /// Emits an event. Does not block.
-    public void tell(QuorumEvent event) {
+    public void emit(QuorumEvent event) {
         switch (event) {
             case QuorumEvent.ReportBad bad -> {
                 ObjectNode data =
@@ -44,5 +44,11 @@ public final class QuorumEvents {
         long first = offset / SECTOR_BYTES;
         long end = Math.ceilDiv(offset + length, (long) SECTOR_BYTES);
         return data.put("sector-num", first).put("sectors-count", end - first);
+    }
+
+    /// @deprecated use [#emit]
+    @Deprecated
+    public void tell(QuorumEvent event) {
+        emit(event);
     }
 }

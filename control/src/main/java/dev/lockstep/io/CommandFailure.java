@@ -11,7 +11,7 @@ public final class CommandFailure extends Exception {
         /// Standard error, for errors of the session.
         ERRORS,
         /// Nowhere, because the failure has already been printed.
-        NOBODY
+        NOWHERE
     }
 
     private final To to;
@@ -33,7 +33,7 @@ public final class CommandFailure extends Exception {
 
     /// Returns a failure that has already been printed.
     static CommandFailure alreadyPrinted() {
-        return new CommandFailure(To.NOBODY, "");
+        return new CommandFailure(To.NOWHERE, "");
     }
 
     To to() {

@@ -97,7 +97,7 @@ public final class Session implements AutoCloseable {
             switch (e.to()) {
                 case OUTPUT -> print(e.getMessage() + System.lineSeparator());
                 case ERRORS -> errors.println(e.getMessage());
-                case NOBODY -> {}
+                case NOWHERE -> {}
             }
         } catch (OutOfMemoryError _) {
             failed = true;

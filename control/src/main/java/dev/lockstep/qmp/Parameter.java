@@ -76,7 +76,6 @@ public record Parameter(String name, ArgumentType type, boolean optional, String
     ///
     /// @deprecated use [#required] or [#optional(String, Type)]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public Parameter(String name, Type type, boolean optional) {
         this(name, type, optional, "");
     }

@@ -143,7 +143,6 @@ public record Export(
     ///
     /// @deprecated use a shorter constructor and the `with` methods
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public Export(
             String name,
             String description,

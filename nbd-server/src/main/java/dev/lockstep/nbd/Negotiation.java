@@ -74,7 +74,6 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         ///
         /// @deprecated use the form that takes a block size
         @Deprecated
-        @SuppressWarnings("InlineMeSuggester")
         public Transmission(
                 Export export, long size, int flags, HeaderStyle style, List<ContextSelection.Selected> contexts) {
             this(export, size, flags, style, 1, contexts);
@@ -103,7 +102,6 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         ///
         /// @deprecated clients that do not ask for block sizes are now accepted
         @Deprecated
-        @SuppressWarnings("InlineMeSuggester")
         public Agreement(
                 boolean fixedNewstyle,
                 boolean tls,
@@ -118,7 +116,6 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
         ///
         /// @deprecated use [Transmission#blockSize]
         @Deprecated
-        @SuppressWarnings("InlineMeSuggester")
         public @Nullable String blockSizesOf() {
             return null;
         }

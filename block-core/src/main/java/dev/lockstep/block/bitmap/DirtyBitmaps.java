@@ -348,7 +348,6 @@ public final class DirtyBitmaps {
     ///
     /// @deprecated use [#add(String, long, boolean)]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void add(String name, long granularity) throws BlockException {
         add(name, granularity, true);
     }
@@ -357,7 +356,6 @@ public final class DirtyBitmaps {
     ///
     /// @deprecated use [#merge(String, DirtyBitmap, long)]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void merge(String name, PersistentBitmap source, long sourceSize) throws BlockException {
         merge(name, (DirtyBitmap) source, sourceSize);
     }

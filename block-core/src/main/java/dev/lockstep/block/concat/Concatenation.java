@@ -181,7 +181,6 @@ public final class Concatenation implements BlockDevice, Located {
     /// @deprecated use [#spliceReadNow]
     @Deprecated
     @Override
-    @SuppressWarnings("InlineMeSuggester")
     public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
         return spliceReadNow(offset, length, pipe);
     }

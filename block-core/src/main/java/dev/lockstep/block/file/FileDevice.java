@@ -535,7 +535,6 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     /// @deprecated use [#spliceReadNow]
     @Deprecated
     @Override
-    @SuppressWarnings("InlineMeSuggester")
     public boolean lendNow(long offset, int length, PagePipe pipe) {
         return spliceReadNow(offset, length, pipe);
     }

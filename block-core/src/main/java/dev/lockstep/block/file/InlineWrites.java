@@ -24,7 +24,7 @@ final class InlineWrites {
     private static final long LONG_NANOS = 1_000_000;
 
     /// A write that takes longer counts as blocked; preemption does not last that long.
-    private static final long SURELY_WAITED_NANOS = 100_000_000;
+    private static final long BLOCKED_NANOS = 100_000_000;
 
     private static final long SUSPICION_NANOS = 1_000_000_000;
     private static final long PAUSE_MIN_NANOS = 10_000_000;
@@ -78,7 +78,7 @@ final class InlineWrites {
         long end = System.nanoTime();
         if (end - begin >= LONG_NANOS) {
             suspectedUntilNanos = end + SUSPICION_NANOS;
-            if (end - begin >= SURELY_WAITED_NANOS || (suspected && Posix.waitsOfThread() != waitsBefore)) {
+            if (end - begin >= BLOCKED_NANOS || (suspected && Posix.waitsOfThread() != waitsBefore)) {
                 pause(begin, end);
             }
         }

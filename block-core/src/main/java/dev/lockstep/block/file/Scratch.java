@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
 /// they borrow one from a fixed set, and return it before they can be unmounted.
 final class Scratch {
     /// A power of two larger than the number of carrier threads.
-    private static final int LENT_MAX = 256;
+    private static final int POOLED_MAX = 256;
 
     // Offsets in the memory of an instance. `errno` is at 0.
     private static final int IOVEC = Long.BYTES;
@@ -34,10 +34,10 @@ final class Scratch {
             ThreadLocal.withInitial(() -> new Scratch(-1, Arena.ofAuto().allocate(BYTES, ALIGNMENT)));
 
     /// Initialized lazily, because most commands never borrow an instance.
-    private static final class ToLend {
-        static final AtomicReferenceArray<@Nullable Scratch> ALL = lendable();
+    private static final class Pooled {
+        static final AtomicReferenceArray<@Nullable Scratch> ALL = newPool();
 
-        private ToLend() {}
+        private Pooled() {}
     }
 
     /// The error number of a call.
@@ -47,7 +47,7 @@ final class Scratch {
     /// type that is accessed through a segment.
     private final ByteBuffer memory;
 
-    /// The index in [ToLend], or -1 if a thread owns this instance.
+    /// The index in [Pooled], or -1 if a thread owns this instance.
     private final int place;
 
     /// @param memory at least [#BYTES]
@@ -71,8 +71,8 @@ final class Scratch {
             return OF_THREAD.get();
         }
         int start = (int) thread.threadId();
-        for (int index = 0; index < LENT_MAX; index++) {
-            Scratch scratch = ToLend.ALL.getAndSet((start + index) & (LENT_MAX - 1), null);
+        for (int index = 0; index < POOLED_MAX; index++) {
+            Scratch scratch = Pooled.ALL.getAndSet((start + index) & (POOLED_MAX - 1), null);
             if (scratch != null) {
                 return scratch;
             }
@@ -82,7 +82,7 @@ final class Scratch {
 
     void release() {
         if (place >= 0) {
-            ToLend.ALL.set(place, this);
+            Pooled.ALL.set(place, this);
         }
     }
 
@@ -126,10 +126,10 @@ final class Scratch {
         return memory.getLong(VOLUNTARY_SWITCHES);
     }
 
-    private static AtomicReferenceArray<@Nullable Scratch> lendable() {
-        AtomicReferenceArray<@Nullable Scratch> all = new AtomicReferenceArray<>(LENT_MAX);
-        MemorySegment memory = Arena.ofAuto().allocate(LENT_MAX * BYTES, ALIGNMENT);
-        for (int place = 0; place < LENT_MAX; place++) {
+    private static AtomicReferenceArray<@Nullable Scratch> newPool() {
+        AtomicReferenceArray<@Nullable Scratch> all = new AtomicReferenceArray<>(POOLED_MAX);
+        MemorySegment memory = Arena.ofAuto().allocate(POOLED_MAX * BYTES, ALIGNMENT);
+        for (int place = 0; place < POOLED_MAX; place++) {
             all.set(place, new Scratch(place, memory.asSlice(place * BYTES, BYTES)));
         }
         return all;

@@ -530,7 +530,6 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     /// @deprecated use [#spliceReadNow]
     @Deprecated
     @Override
-    @SuppressWarnings("InlineMeSuggester")
     public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
         return spliceReadNow(offset, length, pipe);
     }

@@ -20,7 +20,7 @@ final class Turnstile {
     final ReentrantLock lock = new ReentrantLock();
 
     private final Condition changed = lock.newCondition();
-    private int shutters;
+    private int shutCount;
 
     /// Counts a request, unless the gate is shut.
     boolean tryEnter() {
@@ -51,7 +51,7 @@ final class Turnstile {
     void awaitOpen(BooleanSupplier givesUp) {
         lock.lock();
         try {
-            while (shutters > 0 && !givesUp.getAsBoolean()) {
+            while (shutCount > 0 && !givesUp.getAsBoolean()) {
                 changed.awaitUninterruptibly();
             }
         } finally {
@@ -66,7 +66,7 @@ final class Turnstile {
     void shut() {
         lock.lock();
         try {
-            if (shutters++ == 0) {
+            if (shutCount++ == 0) {
                 state.getAndUpdate(word -> word | SHUT);
             }
         } finally {
@@ -77,10 +77,10 @@ final class Turnstile {
     void open() {
         lock.lock();
         try {
-            if (shutters == 0) {
+            if (shutCount == 0) {
                 throw new IllegalStateException("the gate is not shut");
             }
-            if (--shutters == 0) {
+            if (--shutCount == 0) {
                 state.getAndUpdate(word -> word & ~SHUT);
                 changed.signalAll();
             }
@@ -95,10 +95,10 @@ final class Turnstile {
     boolean awaitQuiet() {
         lock.lock();
         try {
-            while (shutters > 0 && inFlight() != 0) {
+            while (shutCount > 0 && inFlight() != 0) {
                 changed.awaitUninterruptibly();
             }
-            return shutters > 0;
+            return shutCount > 0;
         } finally {
             lock.unlock();
         }

@@ -42,7 +42,7 @@ public final class WriteMark {
     /// Sets the write threshold, replacing any previous one.
     ///
     /// @param bytes the offset; 0 for none
-    public void tellBeyond(long bytes, Listener callback) {
+    public void setThreshold(long bytes, Listener callback) {
         threshold.set(NONE);
         listener = callback;
         threshold.set(bytes == 0 ? NONE : bytes);
@@ -116,5 +116,11 @@ public final class WriteMark {
         if (end > limit && threshold.compareAndSet(limit, NONE)) {
             listener.exceeded(limit, end);
         }
+    }
+
+    /// @deprecated use [#setThreshold]
+    @Deprecated
+    public void tellBeyond(long bytes, Listener callback) {
+        setThreshold(bytes, callback);
     }
 }

@@ -154,7 +154,7 @@ public final class BackupWork implements LiveWork {
                     edge -> {
                         BufferOverlay before = overlay(edge, store);
                         if (discards) {
-                            before.tell((offset, length) -> discard(edge, offset, length));
+                            before.setListener((offset, length) -> discard(edge, offset, length));
                         }
                         made[0] = before;
                         saving[0] = new CopyBeforeWrite(edge, before, OnCbwError.BREAK_SNAPSHOT, timeout);
@@ -200,7 +200,7 @@ public final class BackupWork implements LiveWork {
     }
 
     /// Sets the listener for the outcome.
-    public void tell(Ended callback) {
+    public void setListener(Ended callback) {
         ended = callback;
     }
 
@@ -300,7 +300,7 @@ public final class BackupWork implements LiveWork {
         if (options.layers() == 0) {
             job.setProgress(snapshot::heldBytes, () -> size);
             while (!job.endsWithin(1000)) {
-                requireWhole();
+                requireIntact();
             }
             return;
         }
@@ -318,7 +318,7 @@ public final class BackupWork implements LiveWork {
                         copying,
                         control)
                 .run();
-        requireWhole();
+        requireIntact();
         try {
             writing.flush();
         } catch (BlockException e) {
@@ -421,7 +421,7 @@ public final class BackupWork implements LiveWork {
     }
 
     /// Fails if old data could not be saved. The guest's write has proceeded, so the backup is invalid.
-    private void requireWhole() throws BlockException {
+    private void requireIntact() throws BlockException {
         Gate _ = filter.snapshot();
     }
 
@@ -458,5 +458,11 @@ public final class BackupWork implements LiveWork {
         } catch (BlockException e) {
             throw new UncheckedIOException(e);
         }
+    }
+
+    /// @deprecated use [#setListener]
+    @Deprecated
+    public void tell(Ended callback) {
+        setListener(callback);
     }
 }

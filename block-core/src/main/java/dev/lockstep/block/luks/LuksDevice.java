@@ -224,7 +224,6 @@ public final class LuksDevice implements BlockDevice, Resizable {
     ///
     /// @deprecated use [#whole(Gate, SectorCipher)]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public static LuksDevice whole(Gate file, AesXts cipher) {
         return whole(file, cipher.asSectorCipher());
     }

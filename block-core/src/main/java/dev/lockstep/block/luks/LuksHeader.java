@@ -215,7 +215,6 @@ public record LuksHeader(
     ///
     /// @deprecated use the form that takes a [CipherSpec]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public LuksHeader(
             String hash,
             long payloadBytes,

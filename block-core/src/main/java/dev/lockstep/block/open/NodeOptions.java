@@ -229,7 +229,6 @@ public final class NodeOptions extends OptionReader {
     ///
     /// @deprecated use [#children(String, boolean)]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public List<Edge> children(String key) throws BlockException {
         return children(key, false);
     }

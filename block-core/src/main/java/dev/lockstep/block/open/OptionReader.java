@@ -217,7 +217,6 @@ public class OptionReader {
 
     /// @deprecated use [#bool]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public final boolean truth(String key, boolean otherwise) throws BlockException {
         return bool(key, otherwise);
     }

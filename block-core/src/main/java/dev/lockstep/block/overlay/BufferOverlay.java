@@ -126,7 +126,7 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     }
 
     /// Sets the listener for clusters that are stored from now on.
-    public void tell(Arrival listener) {
+    public void setListener(Arrival listener) {
         arrival = listener;
     }
 
@@ -490,5 +490,11 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     /// The end of the cluster before `end`, or of the device if that comes first.
     private long clusterEnd(long end) {
         return Math.min(size, clusterAfter(end) << clusterBits);
+    }
+
+    /// @deprecated use [#setListener]
+    @Deprecated
+    public void tell(Arrival listener) {
+        setListener(listener);
     }
 }

@@ -47,7 +47,6 @@ public interface BufferStore {
 
     /// @deprecated use [#inDirectory]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     static BufferStore inFolder(Path directory) {
         return inDirectory(directory);
     }

@@ -7,7 +7,7 @@ import dev.lockstep.block.crypto.SectorCipher;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
-/// The runtime options of a qcow2 image, with QEMU's names and defaults. Sizes that are [#UNSAID] are
+/// The runtime options of a qcow2 image, with QEMU's names and defaults. Sizes that are [#UNSPECIFIED] are
 /// derived from the image; see [#caches].
 ///
 /// @param lazyRefcounts whether refcounts on disk may be stale while the image is open and marked dirty
@@ -39,7 +39,11 @@ public record Qcow2Options(
         @Nullable SectorCipher cipher)
         implements CipherBridge {
     /// Marks a size as not specified.
-    public static final long UNSAID = -1;
+    public static final long UNSPECIFIED = -1;
+
+    /// @deprecated use [#UNSPECIFIED]
+    @Deprecated
+    public static final long UNSAID = UNSPECIFIED;
 
     /// The default options, without discards.
     public static final Qcow2Options DEFAULTS = new Qcow2Options(
@@ -48,10 +52,10 @@ public record Qcow2Options(
             true,
             false,
             false,
-            UNSAID,
-            UNSAID,
-            UNSAID,
-            UNSAID,
+            UNSPECIFIED,
+            UNSPECIFIED,
+            UNSPECIFIED,
+            UNSPECIFIED,
             Duration.ofMinutes(10),
             null);
 
@@ -162,7 +166,6 @@ public record Qcow2Options(
     ///
     /// @deprecated use the form that takes a [SectorCipher]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public Qcow2Options(
             LazyRefcounts lazyRefcounts,
             boolean passDiscardRequest,
@@ -193,7 +196,6 @@ public record Qcow2Options(
     ///
     /// @deprecated use [#with(SectorCipher)]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public Qcow2Options with(AesXts unlocked) {
         return with(unlocked.asSectorCipher());
     }

@@ -182,7 +182,6 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
     /// @deprecated use [#spliceReadNow]
     @Deprecated
     @Override
-    @SuppressWarnings("InlineMeSuggester")
     public boolean lendNow(long offset, int length, PagePipe pipe) throws BlockException {
         return spliceReadNow(offset, length, pipe);
     }

@@ -42,7 +42,7 @@ record VhdxLayout(
     private static final long BITMAP_BYTES = MEBIBYTE;
 
     /// A partially present block is merged with its parent's data in memory.
-    private static final long UNITED_BYTES_MAX = 64 * MEBIBYTE;
+    private static final long MERGED_BYTES_MAX = 64 * MEBIBYTE;
 
     static VhdxLayout read(HostFile file, VhdxHeader header) throws BlockException {
         Map<String, Place> regions = Metadata.regions(file);
@@ -60,7 +60,7 @@ record VhdxLayout(
         boolean above = (parameters.u32(4) & HAS_PARENT) != 0;
         parameters.require(!above || locator != null, "the parent locator is missing");
         parameters.require(
-                block >= MEBIBYTE && block <= (above ? UNITED_BYTES_MAX : BLOCK_BYTES_MAX) && Long.bitCount(block) == 1,
+                block >= MEBIBYTE && block <= (above ? MERGED_BYTES_MAX : BLOCK_BYTES_MAX) && Long.bitCount(block) == 1,
                 "its block size is %d bytes",
                 block);
         parameters.require(sector == 512 || sector == 4096, "its sector size is %d bytes", sector);

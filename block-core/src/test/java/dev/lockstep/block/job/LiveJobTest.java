@@ -301,9 +301,9 @@ class LiveJobTest {
             boolean paused = snapshot == Status.PAUSED || snapshot == Status.STANDBY;
             boolean fits = verb.fits(snapshot) && (verb != Verb.PAUSE || !paused) && (verb != Verb.RESUME || paused);
             if (fits) {
-                tell(job, verb);
+                apply(job, verb);
             } else {
-                assertThrows(BlockException.class, () -> tell(job, verb), kind + " " + snapshot + " " + verb);
+                assertThrows(BlockException.class, () -> apply(job, verb), kind + " " + snapshot + " " + verb);
             }
             held.remove();
             boolean ends = fits && (verb == Verb.CANCEL || verb == Verb.FINALIZE);
@@ -400,7 +400,7 @@ class LiveJobTest {
         BackupWork work = new BackupWork(options(), disk, copy, false, false, 0);
         List<Boolean> reports = new CopyOnWriteArrayList<>();
         work.copyOnly(new ClusterBitmap(SIZE / UNIT), UNIT);
-        work.tell(reports::add);
+        work.setListener(reports::add);
         LiveJob job = new LiveJob("j", "backup", onError(OnError.REPORT), work, new ReadyListener());
         job.start();
         job.awaitEnd();
@@ -502,7 +502,7 @@ class LiveJobTest {
         awaitStatus(job, snapshot);
     }
 
-    private static void tell(LiveJob job, Verb verb) throws BlockException {
+    private static void apply(LiveJob job, Verb verb) throws BlockException {
         switch (verb) {
             case CANCEL -> job.cancel(true);
             case PAUSE -> job.pause();

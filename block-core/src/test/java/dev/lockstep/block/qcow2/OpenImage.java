@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
 /// An open qcow2 image with all its underlying devices. Closing it closes all of them.
 final class OpenImage implements AutoCloseable {
     /// Options with caches large enough to avoid eviction. Discards are passed to the file.
-    static final Qcow2Options LARGE_CACHES = options(Qcow2Options.UNSAID, Qcow2Options.UNSAID, false);
+    static final Qcow2Options LARGE_CACHES = options(Qcow2Options.UNSPECIFIED, Qcow2Options.UNSPECIFIED, false);
 
     /// Options with the smallest possible caches.
     static final Qcow2Options TIGHT = options(0, 512, false);
@@ -39,7 +39,7 @@ final class OpenImage implements AutoCloseable {
                 usual.passDiscardSnapshot(),
                 true,
                 noUnref,
-                Qcow2Options.UNSAID,
+                Qcow2Options.UNSPECIFIED,
                 bytes,
                 entryBytes,
                 bytes,

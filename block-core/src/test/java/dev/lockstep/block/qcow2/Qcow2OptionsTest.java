@@ -11,7 +11,7 @@ import org.junit.jupiter.api.Test;
 
 /// Tests that qcow2 cache sizes are derived from the image as in QEMU.
 class Qcow2OptionsTest {
-    private static final long UNSAID = Qcow2Options.UNSAID;
+    private static final long UNSPECIFIED = Qcow2Options.UNSPECIFIED;
     private static final int CLUSTER = 64 << 10;
     private static final int ENTRY = 4096;
     private static final long GIB = 1 << 30;
@@ -53,7 +53,7 @@ class Qcow2OptionsTest {
     }
 
     private static Qcow2Options sizes(long total, long tables, long refcounts) {
-        return options(total, tables, UNSAID, refcounts);
+        return options(total, tables, UNSPECIFIED, refcounts);
     }
 
     private static Qcow2Options options(long total, long tables, long entry, long refcounts) {

@@ -218,7 +218,7 @@ final class ReplicaOptions {
             socketAccess.applyTo(List.of(export), server.closing());
             Side node = server.node();
             started.accept(node);
-            Sides.tellPort(command, "--monitor", monitor, node.status().monitor());
+            Sides.printPort(command, "--monitor", monitor, node.status().monitor());
             metrics.serve(node::execute, server.closing());
             return new ServerProcess.Server(Sides.readyLine(node.guestExports()), server.ending(), server.closing());
         });

@@ -85,6 +85,7 @@ final class SecondaryRoleOptions {
 
     /// Prints the port of `--listen` if any free one was asked for.
     void reportPort(String command, Side node) {
-        Sides.tellPort(command, "--listen", listen, String.valueOf(node.status().listen()));
+        Sides.printPort(
+                command, "--listen", listen, String.valueOf(node.status().listen()));
     }
 }

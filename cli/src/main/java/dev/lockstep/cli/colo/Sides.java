@@ -28,7 +28,7 @@ public final class Sides {
 
     /// Prints the chosen address on standard error if an option gave port 0. The `ready:` line lists
     /// only the exports for clients.
-    public static void tellPort(String command, String option, Address asked, String taken) {
+    public static void printPort(String command, String option, Address asked, String taken) {
         if (asked.takesFreePort()) {
             System.err.printf("%s: %s %s is %s%n", command, option, asked, taken);
         }

@@ -62,11 +62,11 @@ final class StatusCommand implements Callable<Integer> {
         }
         RunningPair.StatusQuery node = () -> monitor.execute("colo-status", Json.object());
         JsonNode status = wait ? RunningPair.await("lockstep colo status", node) : node.get();
-        System.out.println(json ? Json.text(status) : forPeople(status));
+        System.out.println(json ? Json.text(status) : formatText(status));
         return 0;
     }
 
-    static String forPeople(JsonNode status) {
+    static String formatText(JsonNode status) {
         StringBuilder text = new StringBuilder();
         String state = status.path("state").asText();
         if (status.path("role").asText().equals("client")) {

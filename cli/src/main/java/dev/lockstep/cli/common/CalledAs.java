@@ -125,7 +125,7 @@ public record CalledAs(String name) {
     }
 
     /// Installs the translation of standard error, if the program runs under a QEMU name.
-    public void speak() {
+    public void installTranslation() {
         if (isQemuName()) {
             System.setErr(new TranslatingStream(this));
             nameProcess();

@@ -109,7 +109,7 @@ final class HubServeCommand implements Callable<Integer> {
 
     private ServerProcess.Server start(HubOptions options) throws IOException {
         Hub hub = Hub.start(options);
-        Sides.tellPort(spec.qualifiedName(), "--listen", options.agents(), String.valueOf(hub.agentAddress()));
+        Sides.printPort(spec.qualifiedName(), "--listen", options.agents(), String.valueOf(hub.agentAddress()));
         DiskHealth health = new DiskHealth();
         metrics.serve(
                 (command, arguments) -> command.equals(DiskHealth.COMMAND)

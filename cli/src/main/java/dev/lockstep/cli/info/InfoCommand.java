@@ -119,7 +119,7 @@ public final class InfoCommand implements Callable<Integer> {
             names = {"--cannot", "--isnt", "--hasnt", "--havent"},
             paramLabel = "WHAT",
             description = "Test for the absence of a feature.")
-    void askContrary(String what) {
+    void testAbsent(String what) {
         setTest(what, false);
     }
 
@@ -128,7 +128,7 @@ public final class InfoCommand implements Callable<Integer> {
             names = {"--can-not", "--cant", "--is-not", "--isnot", "--has-not", "--hasnot", "--have-not", "--havenot"},
             hidden = true,
             description = "Test for the absence of a feature.")
-    void askContraryOtherwise(String what) {
+    void testAbsentByAlias(String what) {
         setTest(what, false);
     }
 

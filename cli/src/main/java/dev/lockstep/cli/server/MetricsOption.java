@@ -24,7 +24,6 @@ public final class MetricsOption {
     ///
     /// @deprecated use [Converters#httpAddress]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public static Address.Tcp place(String text) {
         return Converters.httpAddress(text);
     }

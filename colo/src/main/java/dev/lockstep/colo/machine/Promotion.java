@@ -11,7 +11,7 @@ import java.util.Optional;
 /// The new generation is durable before the guest's first write reaches the disk, so the old primary
 /// cannot join with its history when it returns.
 final class Promotion {
-    static final String FORCE_HELPS = "; pass --force to promote it anyway";
+    static final String FORCE_HINT = "; pass --force to promote it anyway";
 
     private Promotion() {}
 
@@ -286,7 +286,7 @@ final class Promotion {
             fence(t, operation);
             return;
         }
-        t.abort(failed.reason() + (operation.plan().trigger() == Trigger.OPERATOR ? FORCE_HELPS : ""));
+        t.abort(failed.reason() + (operation.plan().trigger() == Trigger.OPERATOR ? FORCE_HINT : ""));
         boolean automatic = operation.plan().trigger() == Trigger.SILENCE
                 || (operation.plan().trigger() == Trigger.STOP
                         && operation.requester().equals(Requester.SELF));
@@ -306,7 +306,7 @@ final class Promotion {
                 ? Optional.of("the primary is still connected"
                         + node.policy().remedies(node).connectedPrimary())
                 : dataObstacle(node, to);
-        return obstacle.map(reason -> reason + FORCE_HELPS).or(() -> checkpointObstacle(node, to));
+        return obstacle.map(reason -> reason + FORCE_HINT).or(() -> checkpointObstacle(node, to));
     }
 
     private static Optional<String> checkpointObstacle(ReplicaState node, FailoverTo to) {

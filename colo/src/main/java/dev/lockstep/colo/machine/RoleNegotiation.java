@@ -159,7 +159,7 @@ final class RoleNegotiation {
                     requester,
                     "this disk was never in a pair, and the peer is not known to be new as well (%s)"
                                     .formatted(Machine.failure(outcome).orElse("its disk belongs to a pair"))
-                            + Promotion.FORCE_HELPS);
+                            + Promotion.FORCE_HINT);
         }
     }
 }

@@ -14,9 +14,9 @@ final class Verification {
     private static final int PIECE_BYTES = 1 << 20;
 
     /// The unit in which ranges that are holes on both disks are skipped.
-    private static final long STRETCH_BYTES = 16 << 20;
+    private static final long SPAN_BYTES = 16 << 20;
 
-    private static final long LASTS_NANOS = TimeUnit.SECONDS.toNanos(1);
+    private static final long DURATION_NANOS = TimeUnit.SECONDS.toNanos(1);
 
     private final ResyncIo resyncIo;
     private final boolean repair;
@@ -34,8 +34,8 @@ final class Verification {
     Side.Verified run(long from, long diskBytes) throws BlockException {
         long began = System.nanoTime();
         long at = from;
-        while (at < diskBytes && System.nanoTime() - began < LASTS_NANOS) {
-            long end = Math.min(diskBytes, at + STRETCH_BYTES);
+        while (at < diskBytes && System.nanoTime() - began < DURATION_NANOS) {
+            long end = Math.min(diskBytes, at + SPAN_BYTES);
             if (!resyncIo.areBothZeroes(at, end - at)) {
                 compare(at, end);
             }

@@ -156,7 +156,7 @@ final class BackupAction implements TransactionAction {
             begun.copyOnly(marked, granularity);
         }
         BitmapMode mode = mode();
-        begun.tell(whole -> {
+        begun.setListener(whole -> {
             boolean synced = mode == BitmapMode.ALWAYS || (whole && mode == BitmapMode.ON_SUCCESS);
             bitmaps.thaw(bitmap, synced ? begun.left(granularity) : null);
         });

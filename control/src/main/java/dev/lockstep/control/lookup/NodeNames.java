@@ -121,7 +121,7 @@ public final class NodeNames {
     ///
     /// @throws BlockException if no name can open the node's content
     public Below asBacking(Node node) throws BlockException {
-        requireLasting(node);
+        requirePersistent(node);
         String plain = plain(node);
         String name = plain.isEmpty() ? "json:" + JsonOptions.text(describeAsImage(node)) : absolute(storage(node));
         return new Below(name, format(shown(node).driver()));
@@ -167,7 +167,7 @@ public final class NodeNames {
         }
     }
 
-    private void requireLasting(Node top) throws BlockException {
+    private void requirePersistent(Node top) throws BlockException {
         Deque<Node> open = new ArrayDeque<>(List.of(top));
         while (!open.isEmpty()) {
             Node node = shown(open.remove());

@@ -198,7 +198,7 @@ public final class StatisticsCommands {
             throw new QmpException("Parameter 'write-threshold' expects a non-negative offset");
         }
         node.writes()
-                .tellBeyond(
+                .setThreshold(
                         asked.writeThreshold(),
                         (threshold, end) -> events.accept(
                                 THRESHOLD,

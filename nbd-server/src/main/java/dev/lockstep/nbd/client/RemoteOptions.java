@@ -192,7 +192,6 @@ public record RemoteOptions(
     ///
     /// @deprecated use [#of] and the `with` methods
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public RemoteOptions(
             NbdUri uri,
             int connections,

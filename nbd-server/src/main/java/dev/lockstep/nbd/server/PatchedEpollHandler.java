@@ -47,7 +47,7 @@ final class PatchedEpollHandler implements IoHandler {
 
     @Override
     public IoRegistration register(IoHandle handle) throws Exception {
-        return new Lasting(epoll.register(handle));
+        return new PersistentRegistration(epoll.register(handle));
     }
 
     @Override
@@ -60,7 +60,7 @@ final class PatchedEpollHandler implements IoHandler {
         return epoll.isCompatible(type);
     }
 
-    private record Lasting(IoRegistration registration) implements IoRegistration {
+    private record PersistentRegistration(IoRegistration registration) implements IoRegistration {
         @Override
         @SuppressWarnings("TypeParameterUnusedInFormals") // Netty declares it so.
         public <T> T attachment() {

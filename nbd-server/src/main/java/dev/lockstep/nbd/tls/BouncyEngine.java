@@ -43,7 +43,7 @@ final class BouncyEngine extends SSLEngine {
     private @Nullable Runnable task;
 
     private boolean taskWasTaken;
-    private boolean finishedWasTold;
+    private boolean finishedWasReported;
     private boolean outboundClosed;
 
     BouncyEngine(boolean client, BouncySession session, Beginning beginning) {
@@ -189,8 +189,11 @@ final class BouncyEngine extends SSLEngine {
 
     private SSLEngineResult result(Status status, int consumed, int produced) {
         HandshakeStatus next = status();
-        if (next == HandshakeStatus.NOT_HANDSHAKING && !finishedWasTold && protocol != null && protocol.isConnected()) {
-            finishedWasTold = true;
+        if (next == HandshakeStatus.NOT_HANDSHAKING
+                && !finishedWasReported
+                && protocol != null
+                && protocol.isConnected()) {
+            finishedWasReported = true;
             next = HandshakeStatus.FINISHED;
         }
         return new SSLEngineResult(status, next, consumed, produced);

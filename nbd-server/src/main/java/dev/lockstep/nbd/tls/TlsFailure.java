@@ -13,7 +13,7 @@ import org.jspecify.annotations.Nullable;
 
 /// Turns TLS failures into messages for users.
 public final class TlsFailure {
-    private static final String STRANGER = "the certificate is not signed by a trusted authority";
+    private static final String UNTRUSTED = "the certificate is not signed by a trusted authority";
 
     private static final String GONE = "the peer disconnected";
 
@@ -39,8 +39,8 @@ public final class TlsFailure {
                 case CertPathValidatorException e
                 when e.getReason() == CertPathValidatorException.BasicReason.UNDETERMINED_REVOCATION_STATUS ->
                     "ca-crl.pem has no current revocation list from the certificate's issuer";
-                case CertPathValidatorException e when e.getReason() == PKIXReason.NO_TRUST_ANCHOR -> STRANGER;
-                case CertPathBuilderException e when e.getCause() == null -> STRANGER;
+                case CertPathValidatorException e when e.getReason() == PKIXReason.NO_TRUST_ANCHOR -> UNTRUSTED;
+                case CertPathBuilderException e when e.getCause() == null -> UNTRUSTED;
                 default -> cause.getMessage() == null ? words : cause.getMessage();
             };
         }

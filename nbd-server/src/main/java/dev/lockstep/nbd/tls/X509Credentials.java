@@ -115,13 +115,13 @@ final class X509Credentials implements TlsCredentials {
     }
 
     private Engines loadAnonymous() throws IOException {
-        return jdk(null, verifyPeer ? null : new TrustManager[] {new TrustsAnyone()});
+        return jdk(null, verifyPeer ? null : new TrustManager[] {new AcceptAllTrustManager()});
     }
 
     private Engines load(Path directory) throws IOException {
         TrustManager[] trust = verifyPeer
                 ? trust(directory.resolve("ca-cert.pem"), directory.resolve("ca-crl.pem"))
-                : new TrustManager[] {new TrustsAnyone()};
+                : new TrustManager[] {new AcceptAllTrustManager()};
         if (endpoint == Endpoint.CLIENT
                 && !Files.exists(own(directory, "cert"))
                 && !Files.exists(own(directory, "key"))) {

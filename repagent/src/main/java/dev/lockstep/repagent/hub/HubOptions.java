@@ -18,7 +18,6 @@ public record HubOptions(
 
     /// @deprecated use [#directory]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public Path folder() {
         return directory;
     }

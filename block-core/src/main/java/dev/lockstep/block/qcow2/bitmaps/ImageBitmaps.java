@@ -40,7 +40,7 @@ public final class ImageBitmaps implements BitmapKeeper {
     private volatile Directory directory = Directory.NONE;
 
     /// A second directory that the header may point to, after a failed replacement.
-    private Directory doubtful = Directory.NONE;
+    private Directory uncertain = Directory.NONE;
 
     private ImageBitmaps(HostFile file, Header header) {
         this.file = file;
@@ -180,7 +180,7 @@ public final class ImageBitmaps implements BitmapKeeper {
     /// Durably flags the bitmaps that do not match `but` as in use.
     private void flagInUse(Predicate<BitmapEntry> but) throws BlockException {
         directory = directory.inUse(but).replacing(directory, file);
-        doubtful = doubtful.inUse(_ -> false).replacing(doubtful, file);
+        uncertain = uncertain.inUse(_ -> false).replacing(uncertain, file);
     }
 
     /// Returns whether a stored bitmap is unaffected by writes to the disk.
@@ -221,7 +221,7 @@ public final class ImageBitmaps implements BitmapKeeper {
         List<DirtyBitmap> kept =
                 bitmaps.all().stream().filter(DirtyBitmap::isPersistent).toList();
         storeMarks(tables, kept);
-        boolean edited = doubtful.offset() != 0
+        boolean edited = uncertain.offset() != 0
                 || kept.size() != directory.entries().size()
                 || kept.stream().anyMatch(bitmap -> bitmap.stored() == null);
         if (edited) {
@@ -271,13 +271,13 @@ public final class ImageBitmaps implements BitmapKeeper {
         }
         tables.commit();
         // Until this is durable, a crash may leave either version.
-        doubtful = next;
+        uncertain = next;
         BitmapsExtension extension = next.extension();
         tables.header().update(h -> h.withBitmaps(extension));
         file.sync();
         Directory before = directory;
         directory = next;
-        doubtful = Directory.NONE;
+        uncertain = Directory.NONE;
         created.forEach(DirtyBitmap::storedAs);
         free(tables, before);
     }
@@ -373,7 +373,6 @@ public final class ImageBitmaps implements BitmapKeeper {
     ///
     /// @deprecated use [#live]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void add(String name, long granularity) throws BlockException {
         live().add(name, granularity, true);
     }
@@ -382,7 +381,6 @@ public final class ImageBitmaps implements BitmapKeeper {
     ///
     /// @deprecated use [#live]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void remove(String name) throws BlockException {
         live().remove(name);
     }
@@ -391,7 +389,6 @@ public final class ImageBitmaps implements BitmapKeeper {
     ///
     /// @deprecated use [#live]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void clear(String name) throws BlockException {
         live().clear(name);
     }
@@ -400,7 +397,6 @@ public final class ImageBitmaps implements BitmapKeeper {
     ///
     /// @deprecated use [#live]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void enable(String name, boolean enabled) throws BlockException {
         live().enable(name, enabled);
     }
@@ -409,7 +405,6 @@ public final class ImageBitmaps implements BitmapKeeper {
     ///
     /// @deprecated use [#live]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void merge(String name, PersistentBitmap source, long sourceSize) throws BlockException {
         live().merge(name, (DirtyBitmap) source, sourceSize);
     }
@@ -418,7 +413,6 @@ public final class ImageBitmaps implements BitmapKeeper {
     ///
     /// @deprecated use [#store]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void end(Tables tables) throws BlockException {
         store(tables);
     }

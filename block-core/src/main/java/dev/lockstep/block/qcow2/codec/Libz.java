@@ -66,7 +66,7 @@ final class Libz {
 
     /// Returns a new deflater: libz's, or the JDK's if libz is not installed.
     static RawDeflater newDeflater() {
-        return FOUND == null ? new ForgetfulDeflater() : FOUND.new Stream();
+        return FOUND == null ? new SmallWindowDeflater() : FOUND.new Stream();
     }
 
     private static @Nullable Libz find() {

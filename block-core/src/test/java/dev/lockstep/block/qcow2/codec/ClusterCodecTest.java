@@ -17,10 +17,10 @@ import org.junit.jupiter.params.provider.FieldSource;
 
 class ClusterCodecTest {
     static final List<ClusterCodec> CODECS =
-            List.of(ClusterCodec.deflate(), new DeflateCodec(ForgetfulDeflater::new), ClusterCodec.zstd());
+            List.of(ClusterCodec.deflate(), new DeflateCodec(SmallWindowDeflater::new), ClusterCodec.zstd());
 
     static final List<ClusterCodec> DEFLATES =
-            List.of(ClusterCodec.deflate(), new DeflateCodec(ForgetfulDeflater::new));
+            List.of(ClusterCodec.deflate(), new DeflateCodec(SmallWindowDeflater::new));
 
     private final Random random = new Random(Seeds.next("ClusterCodecTest"));
 
@@ -72,7 +72,7 @@ class ClusterCodecTest {
     @Test
     void libz_is_available() {
         try (RawDeflater deflater = Libz.newDeflater()) {
-            assertFalse(deflater instanceof ForgetfulDeflater);
+            assertFalse(deflater instanceof SmallWindowDeflater);
         }
     }
 

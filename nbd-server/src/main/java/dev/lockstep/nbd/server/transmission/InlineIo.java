@@ -27,7 +27,7 @@ final class InlineIo {
 
     /// A large write that the device declines has cost an extra copy, so this many following ones skip the fast
     /// path.
-    private static final int LARGE_WRITES_SPARED = 16;
+    private static final int LARGE_WRITES_SKIPPED = 16;
 
     /// Result codes returned in place of the length of a written piece; see [Outcome].
     static final int NEEDS_INPUT = 0;
@@ -50,10 +50,10 @@ final class InlineIo {
     private final Outbox outbox;
     private final LoopBuffers loop;
     private final FairScheduler.Participant participant;
-    private final ZeroCopyReads lending;
+    private final ZeroCopyReads zeroCopy;
     private final PayloadPipe payload;
     private int bytesOfTurn;
-    private int largeWritesSpared;
+    private int largeWritesSkipped;
 
     InlineIo(
             Gate gate,
@@ -69,7 +69,7 @@ final class InlineIo {
         this.loop = loop;
         this.participant = participant;
         this.payload = new PayloadPipe(gate, input, outbox, loop, participant);
-        this.lending = new ZeroCopyReads(gate, replies, outbox, loop, participant);
+        this.zeroCopy = new ZeroCopyReads(gate, replies, outbox, loop, participant);
     }
 
     /// @param idle whether all requests have completed
@@ -98,9 +98,9 @@ final class InlineIo {
             outbox.tally.doneInline(header);
             return Outcome.DONE;
         }
-        int lent = lending.read(header);
-        if (lent > 0) {
-            advance(header, lent);
+        int spliced = zeroCopy.read(header);
+        if (spliced > 0) {
+            advance(header, spliced);
             return Outcome.DONE;
         }
         int pieceBytes = inPieces ? loop.scheduler.pieceBytes(participant) : PIECE_BYTES;
@@ -131,7 +131,7 @@ final class InlineIo {
             replies.data(out, flags, header.cookie, header.origin, header.offset, length);
             out.writerIndex(at + length);
         }
-        lending.copied(length);
+        zeroCopy.copied(length);
         advance(header, length);
         return Outcome.DONE;
     }
@@ -168,7 +168,7 @@ final class InlineIo {
     private boolean spares(RequestHeader header) {
         return header.type == NbdProtocol.CMD_WRITE
                 && header.length > PIECE_BYTES
-                && (header.isFua() || largeWritesSpared > 0);
+                && (header.isFua() || largeWritesSkipped > 0);
     }
 
     /// Writes one piece directly from the received data, and replies after the last.
@@ -181,7 +181,7 @@ final class InlineIo {
             return Outcome.DECLINED;
         }
         if (spares(header)) {
-            largeWritesSpared--;
+            largeWritesSkipped--;
             return Outcome.DECLINED;
         }
         PagePipe pipe = payload.pipeFor(header, bytes);
@@ -191,7 +191,7 @@ final class InlineIo {
         }
         if (written == DECLINED) {
             if (header.length > PIECE_BYTES) {
-                largeWritesSpared = LARGE_WRITES_SPARED;
+                largeWritesSkipped = LARGE_WRITES_SKIPPED;
             }
             return Outcome.DECLINED;
         }

@@ -28,7 +28,7 @@ public final class LoopPacing implements SelectStrategy {
 
     /// This many consecutive ticks with less than half a batch end the napping. A single one may be a descheduled
     /// client.
-    private static final int POOR_TICKS_MAX = 8;
+    private static final int SPARSE_TICKS_MAX = 8;
 
     /// The number of requests between two trials. A trial takes as long as 16 requests, which costs a client at
     /// queue depth 1 about 1 % of its time.
@@ -41,7 +41,7 @@ public final class LoopPacing implements SelectStrategy {
     private static final long CLIENT_NANOS_MAX = 12_000;
 
     /// The timer slack: how much longer a thread sleeps than requested.
-    private static final long OVERSLEPT_NANOS = 15_000;
+    private static final long TIMER_SLACK_NANOS = 15_000;
 
     private static final Logger LOG = LoggerFactory.getLogger(LoopPacing.class);
 
@@ -61,12 +61,12 @@ public final class LoopPacing implements SelectStrategy {
     private int polled;
 
     private long polledSinceNanos = System.nanoTime();
-    private int poorTicks;
+    private int sparseTicks;
     private long tickBeganNanos;
     private long tickBeforeNanos;
     private boolean idle;
     private long pollsUntilNanos;
-    private boolean napsAreShort;
+    private boolean sleepsAreShort;
 
     public LoopPacing(Duration spin) {
         spinNanos = spin.toNanos();
@@ -127,11 +127,11 @@ public final class LoopPacing implements SelectStrategy {
 
     private long afterNap(int requests) {
         if (requests >= BATCH / 2) {
-            poorTicks = 0;
+            sparseTicks = 0;
             long needed = bounded((tickBeganNanos - tickBeforeNanos) / requests);
             clientNanos += (needed - clientNanos) / 8;
-        } else if (++poorTicks == POOR_TICKS_MAX) {
-            poorTicks = 0;
+        } else if (++sparseTicks == SPARSE_TICKS_MAX) {
+            sparseTicks = 0;
             polledSinceNanos = System.nanoTime();
             mode = Mode.POLLING;
             return 0;
@@ -145,14 +145,14 @@ public final class LoopPacing implements SelectStrategy {
     }
 
     private void nap(long nanos) {
-        if (nanos <= OVERSLEPT_NANOS) {
+        if (nanos <= TIMER_SLACK_NANOS) {
             return;
         }
-        if (!napsAreShort) {
-            napsAreShort = true;
+        if (!sleepsAreShort) {
+            sleepsAreShort = true;
             wakeOnTime();
         }
-        LockSupport.parkNanos(nanos - OVERSLEPT_NANOS);
+        LockSupport.parkNanos(nanos - TIMER_SLACK_NANOS);
     }
 
     /// Reduces the timer slack, which by default makes Linux sleep 50 us too long.

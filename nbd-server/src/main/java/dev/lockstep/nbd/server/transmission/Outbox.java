@@ -134,7 +134,7 @@ final class Outbox {
     }
 
     /// Sends a reply from a pipe, after all earlier replies.
-    void lent(PagePipe pipe) {
+    void spliced(PagePipe pipe) {
         flush();
         int cost = pipe.held();
         channel.writeAndFlush(new ZeroCopyReply(pipe, socket(), buffers), noPromise);

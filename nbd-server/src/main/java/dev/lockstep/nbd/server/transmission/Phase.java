@@ -7,7 +7,7 @@ enum Phase {
     /// No more requests are accepted; those in flight are completed.
     FINISHING,
     /// The last replies are being sent, after which the socket is closed.
-    FAREWELL,
+    LAST_REPLIES,
     /// The last replies are sent and the client is expected to disconnect; further input is discarded.
     ENDED,
     /// The socket is closed; requests may still be in flight.

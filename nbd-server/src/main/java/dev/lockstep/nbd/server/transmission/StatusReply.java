@@ -19,7 +19,7 @@ final class StatusReply {
 
     /// The maximum number of context queries for one chunk, each of which may return a partial result. The client
     /// requests the rest again.
-    private static final int QUESTIONS_MAX = 64;
+    private static final int QUERIES_MAX = 64;
 
     private static final int EXTENDED_EXTENT_BYTES = 8 + 8;
 
@@ -90,7 +90,7 @@ final class StatusReply {
         int questions = 0;
         while (covered < request.length && count < limit) {
             boolean hasSome = count > 0 || lastLength > 0;
-            if (++questions > QUESTIONS_MAX && hasSome) {
+            if (++questions > QUERIES_MAX && hasSome) {
                 break;
             }
             request.requireOpen();

@@ -89,7 +89,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     /// @deprecated connections are created by `NbdServer`
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public TransmissionHandler(
             Client connection, Channel channel, Transmission agreed, Gate gate, AtomicLong serverBytes, Faults faults) {
         this(connection, channel, agreed, gate, serverBytes, (FaultSource) faults);
@@ -255,7 +254,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     /// @deprecated use [#takeTurn]
     @Deprecated
-    @SuppressWarnings("InlineMeSuggester")
     public void play() {
         takeTurn();
     }
@@ -507,7 +505,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             return;
         }
         if (phase == Phase.FINISHING) {
-            phase = Phase.FAREWELL;
+            phase = Phase.LAST_REPLIES;
             outbox.whenSent(this::hangUp);
             channel.eventLoop().schedule(() -> channel.close(), LAST_REPLIES_TIMEOUT_SECONDS, TimeUnit.SECONDS);
         } else if (phase == Phase.CLOSED) {

@@ -34,7 +34,7 @@ final class ZeroCopyReads {
     private final LoopBuffers loop;
     private final FairScheduler.Participant participant;
 
-    private boolean isLending = true;
+    private boolean isSplicing = true;
 
     /// The laps since the last change of method.
     private int laps;
@@ -43,7 +43,7 @@ final class ZeroCopyReads {
     private long lapBeganNanos = System.nanoTime();
 
     /// The fastest recent lap of each method; 0 before the first.
-    private long lentNanos;
+    private long splicedNanos;
 
     private long copiedNanos;
 
@@ -60,7 +60,7 @@ final class ZeroCopyReads {
     ///
     /// @return the number of bytes read; 0 if the caller must copy the piece instead
     int read(RequestHeader header) throws BlockException {
-        if (!isLending || header.length < BYTES_MIN) {
+        if (!isSplicing || header.length < BYTES_MIN) {
             return 0;
         }
         int length = (int) Math.min(header.length, loop.scheduler.spliceBytes(participant));
@@ -85,18 +85,18 @@ final class ZeroCopyReads {
                 || !gate.spliceReadNow(header.offset, length, pipe)) {
             loop.recycle(pipe);
             // A device that cannot splice now should not be read twice, especially with direct I/O.
-            isLending = false;
+            isSplicing = false;
             laps = 0;
             return 0;
         }
-        outbox.lent(pipe);
+        outbox.spliced(pipe);
         count(length);
         return length;
     }
 
     /// Records that a piece was copied.
     void copied(int length) {
-        if (!isLending && length >= BYTES_MIN) {
+        if (!isSplicing && length >= BYTES_MIN) {
             count(length);
         }
     }
@@ -110,14 +110,14 @@ final class ZeroCopyReads {
         long now = System.nanoTime();
         if (++laps == 1) {
             // The client was still receiving replies of the other method.
-        } else if (isLending) {
-            lentNanos = fastest(lentNanos, now - lapBeganNanos);
+        } else if (isSplicing) {
+            splicedNanos = fastest(splicedNanos, now - lapBeganNanos);
         } else {
             copiedNanos = fastest(copiedNanos, now - lapBeganNanos);
         }
-        boolean isFaster = isLending ? lentNanos <= copiedNanos : copiedNanos <= lentNanos;
+        boolean isFaster = isSplicing ? splicedNanos <= copiedNanos : copiedNanos <= splicedNanos;
         if (laps >= (isFaster ? LAPS : TRIAL_LAPS)) {
-            isLending = !isLending;
+            isSplicing = !isSplicing;
             laps = 0;
         }
         lapBytes = 0;

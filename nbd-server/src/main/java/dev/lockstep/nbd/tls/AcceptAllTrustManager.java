@@ -6,7 +6,7 @@ import javax.net.ssl.SSLEngine;
 import javax.net.ssl.X509ExtendedTrustManager;
 
 /// A trust manager that accepts every certificate, for `verify-peer=off`.
-final class TrustsAnyone extends X509ExtendedTrustManager {
+final class AcceptAllTrustManager extends X509ExtendedTrustManager {
     @Override
     public void checkClientTrusted(X509Certificate[] chain, String type, Socket socket) {}
 

@@ -5,7 +5,7 @@ import java.util.zip.Deflater;
 
 /// Emulates a small window with the JDK's deflater, whose window is always 32 KiB. A full flush after
 /// each piece resets the history, so no match reaches back further than one piece.
-final class ForgetfulDeflater implements RawDeflater {
+final class SmallWindowDeflater implements RawDeflater {
     private static final int PIECE_BYTES = 1 << DeflateCodec.WINDOW_BITS;
 
     private final Deflater deflater = new Deflater(Deflater.DEFAULT_COMPRESSION, true);
