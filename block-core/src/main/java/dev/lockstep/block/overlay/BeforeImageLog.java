@@ -38,9 +38,6 @@ public final class BeforeImageLog implements BeforeImages {
     /// How many copy buffers may be in use at once.
     private static final int COPIES_MAX = 16;
 
-    /// The index takes at most 32 bytes an entry, and may take a third of the heap.
-    private static final long ENTRIES_MAX = Runtime.getRuntime().maxMemory() / 3 / 32;
-
     /// Slots that a volatile file has in addition, for those that failed writes leave unused.
     private static final long SPARE_BYTES = (long) COPIES_MAX * STEP_BLOCKS * CopyBuffers.BYTES;
 
@@ -56,30 +53,21 @@ public final class BeforeImageLog implements BeforeImages {
 
     private final RangeLock ranges = new RangeLock(BLOCK_BYTES);
     private final Semaphore copies = new Semaphore(COPIES_MAX);
-
-    private final ReentrantLock lock = new ReentrantLock();
-
-    /// Guarded by `lock`, which is never held across I/O.
-    private final BlockIndex index;
-
-    /// Guarded by `lock`.
-    private long chargedBytes;
+    private final SavedBlocks saved;
 
     private BeforeImageLog(Gate disk, LogFile file, @Nullable LogRecords records, BlockIndex index, ByteBudget budget) {
         this.disk = disk;
         this.size = disk.size();
         this.file = file;
         this.records = records;
-        this.index = index;
         this.budget = budget;
-        chargedBytes = index.entries() * BLOCK_BYTES;
-        budget.charge(chargedBytes);
+        saved = new SavedBlocks(index, records, budget);
     }
 
     /// Creates an empty log that ends with the process. Closing it closes its store.
     public static BeforeImageLog createVolatile(Gate disk, BufferStore stores, ByteBudget budget)
             throws BlockException {
-        long most = Math.min(Math.min(disk.size(), budget.limit()), ENTRIES_MAX * BLOCK_BYTES);
+        long most = Math.min(Math.min(disk.size(), budget.limit()), SavedBlocks.ENTRIES_MAX * BLOCK_BYTES);
         Gate store = new Gate(stores.create(
                 "hidden", (most & -BLOCK_BYTES) + Math.min(most & -BLOCK_BYTES, SPARE_BYTES) + BLOCK_BYTES));
         return new BeforeImageLog(disk, new LogFile(store, false), null, new BlockIndex(), budget);
@@ -110,19 +98,19 @@ public final class BeforeImageLog implements BeforeImages {
     public void save(long offset, long length, boolean erasing) throws BlockException {
         long first = offset / BLOCK_BYTES;
         long end = blockAfter(offset + length);
-        if (nextMissing(first, end) == end) {
+        if (saved.nextMissing(first, end) == end) {
             return;
         }
         try (var _ = ranges.exclusive(offset, length)) {
-            for (long at = nextMissing(first, end); at < end; ) {
-                long stop = nextSaved(at, end);
+            for (long at = saved.nextMissing(first, end); at < end; ) {
+                long stop = saved.nextSaved(at, end);
                 // Asking for holes costs more than reading a few of them.
                 if (stop - at >= STEP_BLOCKS) {
                     at = saveByExtents(at, stop, erasing);
                 } else {
                     copy(at, stop, erasing, false);
                 }
-                at = nextMissing(at, end);
+                at = saved.nextMissing(at, end);
             }
         }
     }
@@ -130,12 +118,12 @@ public final class BeforeImageLog implements BeforeImages {
     @Override
     public boolean saveNow(long offset, long length) throws BlockException {
         long end = blockAfter(offset + length);
-        long first = nextMissing(offset / BLOCK_BYTES, end);
+        long first = saved.nextMissing(offset / BLOCK_BYTES, end);
         if (first == end) {
             return true;
         }
         try (RangeLock.Hold hold = end - first > STEP_BLOCKS ? null : ranges.tryExclusive(offset, length)) {
-            return hold != null && nextSaved(first, end) == end && copy(first, end, false, true);
+            return hold != null && saved.nextSaved(first, end) == end && copy(first, end, false, true);
         }
     }
 
@@ -193,7 +181,7 @@ public final class BeforeImageLog implements BeforeImages {
     private void addZeroes(long first, long end, boolean erasing) throws BlockException {
         long bytes = erasing ? BLOCK_BYTES : (end - first) * BLOCK_BYTES;
         reserve(first, bytes);
-        add(List.of(Entry.zeroes(first, end)), bytes);
+        saved.add(List.of(Entry.zeroes(first, end)), bytes);
     }
 
     private boolean addData(long first, ByteBuffer blocks, boolean now) throws BlockException {
@@ -212,14 +200,14 @@ public final class BeforeImageLog implements BeforeImages {
             for (int block = 0; block < bytes / BLOCK_BYTES; block++) {
                 entries.add(Entry.data(first + block, slot + block, LogFile.checksum(blocks, block)));
             }
-            add(entries, bytes);
+            saved.add(entries, bytes);
         }
         return slot >= 0;
     }
 
     private void reserve(long block, long bytes) throws BlockException {
         String reason;
-        if (isIndexFull()) {
+        if (saved.isFull()) {
             reason =
                     "the buffers are full, their index takes a third of the Java heap; lower --buffer-limit or raise -Xmx";
         } else if (budget.reserve(bytes)) {
@@ -228,63 +216,6 @@ public final class BeforeImageLog implements BeforeImages {
             reason = "the buffers are full, %d of %d bytes are in use".formatted(budget.used(), budget.limit());
         }
         throw BlockException.at(Kind.NO_SPACE, this, "copy", block * BLOCK_BYTES, bytes, reason);
-    }
-
-    private boolean isIndexFull() {
-        lock.lock();
-        try {
-            return index.entries() >= ENTRIES_MAX;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private void add(List<Entry> entries, long bytes) {
-        lock.lock();
-        try {
-            for (Entry entry : entries) {
-                index.add(entry);
-                if (records != null) {
-                    records.saved(entry);
-                }
-            }
-            chargedBytes += bytes;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private @Nullable Entry next(long block) {
-        lock.lock();
-        try {
-            return index.next(block);
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Returns the first block in `[first, end)` that is not saved, or `end`.
-    private long nextMissing(long first, long end) {
-        lock.lock();
-        try {
-            long at = first;
-            while (at < end) {
-                Entry entry = index.next(at);
-                if (entry == null || entry.block() > at) {
-                    return at;
-                }
-                at = entry.end();
-            }
-            return end;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Returns the first block in `[first, end)` that is saved, or `end`.
-    private long nextSaved(long first, long end) {
-        Entry entry = next(first);
-        return entry == null ? end : Math.clamp(entry.block(), first, end);
     }
 
     @Override
@@ -301,7 +232,7 @@ public final class BeforeImageLog implements BeforeImages {
 
     @Override
     public @Nullable Extent nextHeld(long offset) {
-        Entry entry = offset < size ? next(offset / BLOCK_BYTES) : null;
+        Entry entry = offset < size ? saved.next(offset / BLOCK_BYTES) : null;
         if (entry == null) {
             return null;
         }
@@ -311,40 +242,17 @@ public final class BeforeImageLog implements BeforeImages {
 
     @Override
     public void drop(long offset, long length) {
-        lock.lock();
-        try {
-            long first = blockAfter(offset);
-            long end = wholeBlocksEnd(offset + length);
-            boolean wasSaved = first < end && index.remove(first, end);
-            if (records != null) {
-                records.dropped(first, end, wasSaved);
-            }
-            long released = Math.max(0, chargedBytes - heldBytes());
-            chargedBytes -= released;
-            budget.release(released);
-        } finally {
-            lock.unlock();
-        }
+        saved.drop(blockAfter(offset), wholeBlocksEnd(offset + length));
     }
 
     @Override
     public long heldBytes() {
-        lock.lock();
-        try {
-            return index.blocks() * BLOCK_BYTES;
-        } finally {
-            lock.unlock();
-        }
+        return saved.heldBytes();
     }
 
     @Override
     public long usedBytes() {
-        lock.lock();
-        try {
-            return chargedBytes;
-        } finally {
-            lock.unlock();
-        }
+        return saved.usedBytes();
     }
 
     @Override
@@ -365,7 +273,7 @@ public final class BeforeImageLog implements BeforeImages {
         long end = offset + target.remaining();
         for (long at = offset; at < end; ) {
             ByteBuffer rest = target.slice(target.position() + (int) (at - offset), (int) (end - at));
-            Entry entry = next(at / BLOCK_BYTES);
+            Entry entry = saved.next(at / BLOCK_BYTES);
             long savedFrom = entry == null ? end : Math.min(end, entry.block() * BLOCK_BYTES);
             if (entry == null || savedFrom > at) {
                 if (!readDisk(at, rest.limit((int) (savedFrom - at)), now)) {
@@ -394,7 +302,7 @@ public final class BeforeImageLog implements BeforeImages {
     ///
     /// @param skip how many bytes of the first block are not wanted
     private boolean readSaved(Entry first, int skip, ByteBuffer target, boolean now) throws BlockException {
-        List<Entry> run = consecutive(first, (int) Math.min(STEP_BLOCKS, blockAfter((long) skip + target.remaining())));
+        List<Entry> run = saved.consecutive(first, (int) Math.min(STEP_BLOCKS, blockAfter((long) skip + target.remaining())));
         ByteBuffer buffer = takeBuffer(now);
         if (buffer == null) {
             return false;
@@ -413,24 +321,6 @@ public final class BeforeImageLog implements BeforeImages {
             return true;
         } finally {
             recycle(buffer);
-        }
-    }
-
-    private List<Entry> consecutive(Entry first, int most) {
-        lock.lock();
-        try {
-            List<Entry> run = new ArrayList<>(List.of(first));
-            while (run.size() < most) {
-                Entry last = run.getLast();
-                Entry entry = index.next(last.end());
-                if (entry == null || entry.isZero() || entry.block() != last.end() || entry.slot() != last.slot() + 1) {
-                    break;
-                }
-                run.add(entry);
-            }
-            return run;
-        } finally {
-            lock.unlock();
         }
     }
 
