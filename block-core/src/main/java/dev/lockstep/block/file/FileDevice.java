@@ -51,6 +51,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final Path path;
     private final OpenFile file;
     private final FileSpace space;
+    private final FileResizer resizer;
     private final Transfers transfers;
     private final CacheMode cache;
     private final Capabilities capabilities;
@@ -62,22 +63,15 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final FileSync syncs;
     private final Flusher flusher;
     private final RangeLock blockLock;
-
-    /// Serializes growth, so that a late caller cannot shrink the file.
-    private final ReentrantLock growing = new ReentrantLock();
-
     private final AtomicBoolean closed = new AtomicBoolean();
-
-    /// The size of a block device when it was opened or last resized. A smaller size is rejected.
-    private volatile long requestedDeviceBytes;
 
     private FileDevice(String description, OpenFile file, FileOptions options) {
         this.description = description;
         this.file = file;
-        requestedDeviceBytes = file.size();
         path = options.path();
         cache = options.cache();
         space = new FileSpace(this, file);
+        resizer = new FileResizer(this, file, space);
         transfers = new Transfers(this, file);
         syncs = new FileSync(this, file, options);
         blockLock = new RangeLock(file.alignment());
@@ -208,20 +202,10 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             syncs.wrote(offset, end - offset);
         }
         if (end > size()) {
-            blockingWithInodeLock(this::truncateLastBlock);
+            blockingWithInodeLock(resizer::truncateLastBlock);
         }
         if (cache.writeThrough()) {
             flush();
-        }
-    }
-
-    /// Truncates the excess after a direct write of the last, partial block.
-    private @Nullable Void truncateLastBlock() throws BlockException {
-        growing.lock();
-        try {
-            return truncate(size());
-        } finally {
-            growing.unlock();
         }
     }
 
@@ -368,52 +352,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     @Override
     public void resize(long bytes) throws BlockException {
-        if (file.device()) {
-            adoptExtension(bytes);
-            return;
-        }
-        if (bytes < 0 || bytes % SECTOR_BYTES != 0) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    "%s: cannot resize to %d bytes: the size must be a multiple of %d"
-                            .formatted(description, bytes, SECTOR_BYTES));
-        }
-        if (file.inMemory() && bytes >= size()) {
-            checkOpen();
-            truncate(bytes);
-        } else {
-            blockingWithInodeLock(() -> truncate(bytes));
-        }
-        file.end().set(bytes);
-    }
-
-    /// Resizes a block device that its volume manager has already extended. Volume managers round
-    /// up, so the resulting size may exceed `bytes`.
-    private void adoptExtension(long bytes) throws BlockException {
-        checkOpen();
-        long actual = file.currentLength();
-        if (bytes > actual || bytes < requestedDeviceBytes) {
-            throw new BlockException(
-                    Kind.UNSUPPORTED,
-                    "%s: cannot resize a block device of %d bytes to %d bytes: %s"
-                            .formatted(
-                                    description,
-                                    actual,
-                                    bytes,
-                                    bytes > actual ? "extend the volume first" : "it cannot shrink while it is open"));
-        }
-        requestedDeviceBytes = bytes;
-        file.remeasure();
-    }
-
-    private @Nullable Void truncate(long bytes) throws BlockException {
-        space.resized();
-        int result = Posix.ftruncate(file.fd(), bytes);
-        if (result < 0) {
-            throw new BlockException(
-                    Errno.kind(result), "%s: resize to %d bytes: %s".formatted(description, bytes, Errno.text(result)));
-        }
-        return null;
+        resizer.resize(bytes);
     }
 
     @Override
@@ -423,23 +362,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     @Override
     public void grow(long bytes) throws BlockException {
-        growing.lock();
-        try {
-            if (bytes > size() && file.device()) {
-                long _ = remeasure();
-            }
-            if (bytes > size()) {
-                if (file.device()) {
-                    throw new BlockException(
-                            Kind.NO_SPACE,
-                            "%s: the image needs %d bytes, but the device has only %d; extend the volume"
-                                    .formatted(description, bytes, size()));
-                }
-                resize(bytes);
-            }
-        } finally {
-            growing.unlock();
-        }
+        resizer.grow(bytes);
     }
 
     @Override
@@ -494,7 +417,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     /// The number of a closed descriptor may have been reused for another file.
-    private void checkOpen() throws BlockException {
+    void checkOpen() throws BlockException {
         if (closed.get()) {
             throw new BlockException(Kind.GONE, description + " is closed");
         }
@@ -507,7 +430,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     }
 
     /// Makes a call that may hold the inode lock for a long time.
-    private void blockingWithInodeLock(IoCall<@Nullable Void> call) throws BlockException {
+    void blockingWithInodeLock(IoCall<@Nullable Void> call) throws BlockException {
         inlineWrites.slowRequestBegins();
         try {
             blocking(call);

@@ -7,6 +7,7 @@
 /// - [OpenFile] is a descriptor with its length, file system type and `O_DIRECT` alignment.
 /// - [FileOpener] opens files. [FileLock] holds QEMU's image locks, so that QEMU and Lockstep never
 ///   write to one image at the same time.
+/// - [FileResizer] changes the size of a file, and follows that of a block device.
 /// - [InlineWrites] decides when a buffered write may run on a thread that must not block. Reads
 ///   use `RWF_NOWAIT` instead.
 /// - [Flusher] combines concurrent flushes into one `fdatasync`, and remembers a failed one.
