@@ -67,7 +67,8 @@ final class FileResizer {
     }
 
     /// Truncates the excess after a direct write of the last, partial block.
-    @Nullable Void truncateLastBlock() throws BlockException {
+    @Nullable
+    Void truncateLastBlock() throws BlockException {
         growing.lock();
         try {
             return truncate(file.size());
@@ -100,7 +101,8 @@ final class FileResizer {
         int result = Posix.ftruncate(file.fd(), bytes);
         if (result < 0) {
             throw new BlockException(
-                    Errno.kind(result), "%s: resize to %d bytes: %s".formatted(device.description(), bytes, Errno.text(result)));
+                    Errno.kind(result),
+                    "%s: resize to %d bytes: %s".formatted(device.description(), bytes, Errno.text(result)));
         }
         return null;
     }

@@ -18,7 +18,6 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /// Before-images in blocks of 4 KiB, appended to one file and found through an index in memory.
@@ -302,7 +301,8 @@ public final class BeforeImageLog implements BeforeImages {
     ///
     /// @param skip how many bytes of the first block are not wanted
     private boolean readSaved(Entry first, int skip, ByteBuffer target, boolean now) throws BlockException {
-        List<Entry> run = saved.consecutive(first, (int) Math.min(STEP_BLOCKS, blockAfter((long) skip + target.remaining())));
+        List<Entry> run =
+                saved.consecutive(first, (int) Math.min(STEP_BLOCKS, blockAfter((long) skip + target.remaining())));
         ByteBuffer buffer = takeBuffer(now);
         if (buffer == null) {
             return false;

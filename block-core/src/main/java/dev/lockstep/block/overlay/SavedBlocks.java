@@ -58,7 +58,8 @@ final class SavedBlocks {
         }
     }
 
-    @Nullable Entry next(long block) {
+    @Nullable
+    Entry next(long block) {
         lock.lock();
         try {
             return index.next(block);

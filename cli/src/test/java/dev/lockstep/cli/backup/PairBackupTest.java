@@ -7,15 +7,13 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
-import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
-import dev.lockstep.colo.secondary.PairNode;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
@@ -34,19 +32,18 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// Backups of a pair whose nodes run in this process.
 @Slow
-@SuppressWarnings("deprecation") // tests the released entry points
 class PairBackupTest {
     private static final int CLUSTER = 64 << 10;
 
     @TempDir
     Path directory;
 
-    private final Map<String, PairNode> nodes = new HashMap<>();
+    private final Map<String, ReplicaNode> nodes = new HashMap<>();
     private List<String> names = List.of();
 
     @AfterEach
     void stop() throws IOException {
-        for (PairNode node : nodes.values()) {
+        for (ReplicaNode node : nodes.values()) {
             node.close();
         }
         nodes.clear();
@@ -106,7 +103,7 @@ class PairBackupTest {
         assertTrue(sources.toString().matches("\\[the pair \\p{XDigit}{32}]"), sources::toString);
     }
 
-    private void start(String host, String peer) throws IOException {
+    private void start(String host, String peer) throws IOException, InterruptedException {
         List<Disks.Disk> disks = new ArrayList<>();
         for (String name : names) {
             Path file = directory.resolve(host + "-" + name);
@@ -118,28 +115,20 @@ class PairBackupTest {
         }
         nodes.put(
                 host,
-                PairNode.start(new SecondaryOptions(
-                        "vm1",
-                        new Disks(disks),
-                        new Buffers.Durable(directory.resolve(host + ".buffers")),
-                        socket(host + ".target"),
-                        socket(host + ".nbd"),
-                        socket(host + ".mon"),
-                        directory.resolve(host + ".state"),
-                        1 << 30,
-                        OnPeerLoss.CONTINUE,
-                        Duration.ofMinutes(1),
-                        Checkpoints.WHEN_ASKED,
-                        new SecondaryOptions.Partner(
-                                new NbdUri(socket(peer + ".target"), "vm1"), socket(peer + ".mon")),
-                        null,
-                        null,
-                        false,
-                        false,
-                        PairTls.NONE)));
+                ReplicaNode.start(NodeOptions.builder("vm1", new Disks(disks))
+                        .buffers(new Buffers.Durable(directory.resolve(host + ".buffers")))
+                        .bufferLimit(1 << 30)
+                        .listen(socket(host + ".target"))
+                        .export(socket(host + ".nbd"))
+                        .monitor(socket(host + ".mon"))
+                        .state(directory.resolve(host + ".state"))
+                        .ioTimeout(Duration.ofMinutes(1))
+                        .checkpoints(Checkpoints.WHEN_ASKED)
+                        .peer(new NbdUri(socket(peer + ".target"), "vm1"), socket(peer + ".mon"))
+                        .build()));
     }
 
-    private PairNode node(String host) {
+    private ReplicaNode node(String host) {
         return Objects.requireNonNull(nodes.get(host));
     }
 

@@ -7,7 +7,6 @@ import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
-import java.util.function.UnaryOperator;
 
 /// A node that starts as the secondary, as `lockstep colo secondary` runs it. It is a [ReplicaNode]
 /// configured by [SecondaryOptions].
@@ -24,11 +23,6 @@ public final class SecondaryNode extends DelegatingSide {
     /// @throws IOException if it cannot start
     public static SecondaryNode start(SecondaryOptions options) throws IOException {
         return new SecondaryNode(start(builder(options)));
-    }
-
-    /// Starts a secondary with further options.
-    static SecondaryNode start(SecondaryOptions options, UnaryOperator<NodeOptions.Builder> change) throws IOException {
-        return new SecondaryNode(start(change.apply(builder(options))));
     }
 
     static ReplicaNode start(NodeOptions.Builder options) throws IOException {

@@ -11,20 +11,17 @@ import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.PrimaryOptions;
-import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.OnPeerLoss;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.SyncMode;
-import dev.lockstep.colo.primary.PrimaryNode;
-import dev.lockstep.colo.secondary.SecondaryNode;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -34,7 +31,6 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
@@ -43,7 +39,6 @@ import java.util.Optional;
 ///
 /// The primary's disk is filled with ones and the secondary's with twos, so that a copy can be detected. Buffers
 /// left by an earlier process hold a checkpoint filled with threes.
-@SuppressWarnings("deprecation") // tests the released entry points
 final class NodeFixture {
     static final byte PRIMARY_BYTE = 1;
     static final byte SECONDARY_BYTE = 2;
@@ -135,55 +130,43 @@ final class NodeFixture {
     }
 
     /// Starts the equivalent of `colo secondary` on a host.
-    SecondaryNode secondary(String host, boolean force) throws IOException {
+    ReplicaNode secondary(String host, boolean force) throws IOException, InterruptedException {
         return secondary(host, new Buffers.Ram(), force);
     }
 
     /// Starts a secondary with durable buffers on a host.
-    SecondaryNode durableSecondary(String host, boolean force) throws IOException {
+    ReplicaNode durableSecondary(String host, boolean force) throws IOException, InterruptedException {
         return secondary(host, new Buffers.Durable(directory.resolve("buffers")), force);
     }
 
-    private SecondaryNode secondary(String host, Buffers buffers, boolean force) throws IOException {
-        return SecondaryNode.start(new SecondaryOptions(
-                "vm1",
-                Disks.lone(disk(host), "raw"),
-                buffers,
-                socket("target"),
-                socket("s.guest"),
-                socket("s.monitor"),
-                state(host),
-                1 << 20,
-                OnPeerLoss.CONTINUE,
-                PrimaryOptions.IO_TIMEOUT_DEFAULT,
-                Checkpoints.WHEN_ASKED,
-                null,
-                null,
-                null,
-                force,
-                false,
-                PairTls.NONE));
+    private ReplicaNode secondary(String host, Buffers buffers, boolean force)
+            throws IOException, InterruptedException {
+        return ReplicaNode.start(options(host, force)
+                .role(Role.SECONDARY)
+                .buffers(buffers)
+                .bufferLimit(1 << 20)
+                .listen(socket("target"))
+                .export(socket("s.guest"))
+                .monitor(socket("s.monitor"))
+                .build());
+    }
+
+    private NodeOptions.Builder options(String host, boolean force) {
+        return NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
+                .state(state(host))
+                .checkpoints(Checkpoints.WHEN_ASKED)
+                .force(force);
     }
 
     /// Starts the equivalent of `colo primary` on a host. Its peer is the node started by [#secondary], if any.
-    PrimaryNode primary(String host, SyncMode sync, boolean force) throws IOException, InterruptedException {
-        return PrimaryNode.start(new PrimaryOptions(
-                "vm1",
-                Disks.lone(disk(host), "raw"),
-                new NbdUri(socket("target"), "vm1"),
-                socket("s.monitor"),
-                socket("p.guest"),
-                socket("p.monitor"),
-                state(host),
-                sync,
-                OnPeerLoss.CONTINUE,
-                false,
-                Duration.ofSeconds(10),
-                Checkpoints.WHEN_ASKED,
-                null,
-                force,
-                false,
-                PairTls.NONE));
+    ReplicaNode primary(String host, SyncMode sync, boolean force) throws IOException, InterruptedException {
+        return ReplicaNode.start(options(host, force)
+                .role(Role.PRIMARY)
+                .peer(new NbdUri(socket("target"), "vm1"), socket("s.monitor"))
+                .export(socket("p.guest"))
+                .monitor(socket("p.monitor"))
+                .sync(sync)
+                .build());
     }
 
     /// Returns the value at the start of a node's disk, as its guest reads it.

@@ -278,7 +278,7 @@ class StoredStateTest {
     }
 
     /// Starts a secondary with the kind of buffers that the cell's record names.
-    private Side secondary(Cell cell, boolean force) throws IOException {
+    private Side secondary(Cell cell, boolean force) throws Exception {
         if (!cell.row().endsWith(ON_DISK)) {
             return fixture.secondary("S", force);
         }

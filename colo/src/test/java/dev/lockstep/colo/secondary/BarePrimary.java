@@ -27,7 +27,6 @@ import java.util.concurrent.locks.LockSupport;
 
 /// A scripted primary without a disk or a state machine, for testing a secondary. It uses the real monitor and
 /// replication target, and sends heartbeats while it is alive.
-@SuppressWarnings("deprecation") // tests the released entry points
 final class BarePrimary implements AutoCloseable {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
 
@@ -41,9 +40,9 @@ final class BarePrimary implements AutoCloseable {
     private volatile boolean sendingHeartbeats;
     private Thread heart = Thread.ofVirtual().unstarted(() -> {});
 
-    BarePrimary(SecondaryNode node, Address monitor, long seed) throws Exception {
+    BarePrimary(NbdUri target, Address monitor, long seed) throws Exception {
         this.monitor = monitor;
-        this.target = node.targetExport();
+        this.target = target;
         this.random = new Random(seed);
         this.link = QmpClient.connect(monitor, TIMEOUT, new QmpClient.Listener() {});
     }

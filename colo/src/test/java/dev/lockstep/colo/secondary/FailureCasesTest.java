@@ -16,16 +16,14 @@ import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.PrimaryOptions;
-import dev.lockstep.colo.SecondaryOptions;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.FailoverTo;
-import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -43,7 +41,6 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Tests the secondary's failure cases (3 to 7) in QEMU's block replication document, with the outcomes specified
 /// there.
-@SuppressWarnings("deprecation") // tests the released entry points
 class FailureCasesTest {
     private static final int SIZE = 4 << 20;
     private static final int CLUSTER = 64 << 10;
@@ -53,7 +50,7 @@ class FailureCasesTest {
 
     private final FaultDevice disk = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
     private final List<FaultDevice> actives = new CopyOnWriteArrayList<>();
-    private SecondaryNode node;
+    private ReplicaNode node;
     private BarePrimary primary;
     private RemoteDevice guest;
 
@@ -61,28 +58,19 @@ class FailureCasesTest {
     void start() throws Exception {
         Files.write(directory.resolve("S.raw"), new byte[SIZE]);
         Address monitor = Address.parse("unix:" + directory.resolve("monitor"));
-        node = SecondaryNode.start(
-                new SecondaryOptions(
-                        "vm1",
-                        Disks.lone(directory.resolve("S.raw"), "raw"),
-                        Buffers.Directory.of(directory.resolve("buffers")),
-                        Address.parse("127.0.0.1:0"),
-                        Address.parse("unix:" + directory.resolve("guest")),
-                        monitor,
-                        directory.resolve("state"),
-                        20L * CLUSTER,
-                        OnPeerLoss.CONTINUE,
-                        PrimaryOptions.IO_TIMEOUT_DEFAULT,
-                        Checkpoints.WHEN_ASKED,
-                        null,
-                        null,
-                        null,
-                        false,
-                        false,
-                        PairTls.NONE),
-                options -> options.diskDecorator(_ -> new Gate(disk))
-                        .bufferDecorator(stores -> (kind, length) -> faulty(kind, stores.create(kind, length))));
-        primary = new BarePrimary(node, monitor, 1);
+        node = ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(directory.resolve("S.raw"), "raw"))
+                .role(Role.SECONDARY)
+                .buffers(Buffers.Directory.of(directory.resolve("buffers")))
+                .bufferLimit(20L * CLUSTER)
+                .listen(Address.parse("127.0.0.1:0"))
+                .export(Address.parse("unix:" + directory.resolve("guest")))
+                .monitor(monitor)
+                .state(directory.resolve("state"))
+                .checkpoints(Checkpoints.WHEN_ASKED)
+                .diskDecorator(_ -> new Gate(disk))
+                .bufferDecorator(stores -> (kind, length) -> faulty(kind, stores.create(kind, length)))
+                .build());
+        primary = new BarePrimary(node.targetExport(), monitor, 1);
         primary.join(SyncMode.NONE, false);
         primary.write(1, 0, 4 * CLUSTER);
         primary.checkpoint();

@@ -436,7 +436,7 @@ class SecondaryNodeTest {
     }
 
     private BarePrimary newPrimary() throws Exception {
-        return new BarePrimary(node, monitor("S"), seed++);
+        return new BarePrimary(node.targetExport(), monitor("S"), seed++);
     }
 
     private BarePrimary newPrimary(DurableRecord record) throws Exception {
