@@ -115,7 +115,7 @@ public final class WriteIntentFile implements Closeable {
         }
     }
 
-    /// Opens a log on a device of at least [#fileBytes], and takes ownership of the device.
+    /// Opens a log on a device of at least `fileBytes`, and takes ownership of the device.
     public static WriteIntentFile open(BlockDevice file, long diskBytes, long... starts) throws BlockException {
         ByteBuffer header = readHeader(file);
         WriteIntentFile log = new WriteIntentFile(file, diskBytes, starts);
