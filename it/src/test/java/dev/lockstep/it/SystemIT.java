@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
-import dev.lockstep.block.SoakOnly;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -40,7 +39,6 @@ import org.opentest4j.TestAbortedException;
 ///
 /// The tests are stages that build on each other. From the fifth on, each begins and ends with the guest on `alpha`.
 /// With `-Dlockstep.hosts=DIR` the hosts stay up and `dist/` is used as it is, so that stages can be run one at a time.
-@SoakOnly
 @NeedsRoot
 @Isolated("a failover that the load of other tests causes would fence a host")
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
