@@ -171,7 +171,7 @@ class PairRestartIT {
                         assertEquals(List.of("running", "running"), List.of(state("a"), state("b")), () -> "" + nodes));
     }
 
-    /// A primary that was killed hands over when it restarts.
+    /// A primary that was killed may hand over when it restarts.
     private String primaryMonitor() {
         return at(Pair.status(at("a.mon")).get("role").asText().equals("primary") ? "a.mon" : "b.mon");
     }

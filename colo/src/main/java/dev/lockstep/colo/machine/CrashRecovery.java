@@ -2,9 +2,13 @@ package dev.lockstep.colo.machine;
 
 /// Keeps the acknowledged writes that a primary has lost in a crash, and that its secondary still has.
 ///
-/// The primary hands over if the secondary can serve its clients, which takes no time. Otherwise it keeps the
-/// role, and copies the blocks that its write-intent bitmap marks back from the secondary before it serves.
+/// The primary keeps the role, and copies the blocks that its write-intent bitmap marks back from the secondary before
+/// it serves. If that would take long, or an arbiter decides on the roles anyway, it hands over to a secondary that can
+/// serve its clients.
 final class CrashRecovery {
+    /// About as much as a link carries in the time of a failover.
+    private static final long QUICK_COPY_BYTES = 256L << 20;
+
     private CrashRecovery() {}
 
     /// Whether the peer is the secondary of this node's last session, and has not stored that it is outdated.
@@ -23,7 +27,16 @@ final class CrashRecovery {
         boolean givenUp = t.peer.takeOverRefused && t.node.forwardsClients();
         return mayLackWritesOf(t, peer)
                 && !givenUp
+                && !prefersToCopyBack(t, peer)
                 && peer.details().filter(Message.Details::wantsRole).isPresent();
+    }
+
+    private static boolean prefersToCopyBack(Transition t, Message.Known peer) {
+        return !t.settings.arbitrated()
+                && t.node.forwardsClients()
+                && t.node.markedBytesAtStart <= QUICK_COPY_BYTES
+                && copiesBack(t, peer)
+                && !hasGivenUpJoining(t, peer);
     }
 
     /// Whether this node copies blocks back from its peer in the next join.
@@ -34,8 +47,7 @@ final class CrashRecovery {
     }
 
     /// Whether joins have failed for so long that this node serves without the peer's writes. The peer rejects them
-    /// until
-    /// it has noticed the crash.
+    /// until it has noticed the crash.
     static boolean hasGivenUpJoining(Transition t, Message.Known peer) {
         return t.peer.resumeFailed
                 && t.silentNanos() > peer.details().orElseThrow().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;

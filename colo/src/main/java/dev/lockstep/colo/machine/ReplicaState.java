@@ -37,6 +37,9 @@ public final class ReplicaState implements Cloneable {
     /// at that time are unknown.
     boolean restarted;
 
+    /// The size of the regions that the write-intent bitmap marked when the process started.
+    final long markedBytesAtStart;
+
     /// Secondary: whether a failed flush may have dropped writes of the session.
     boolean lostUnflushedWrites;
 
@@ -110,6 +113,7 @@ public final class ReplicaState implements Cloneable {
         durable = record;
         unmarkedLoss = LossMarking.atStart(stored);
         owner = stored.owner();
+        markedBytesAtStart = stored.markedBytes();
         storedOwner = owner;
         diskIdentity = record.isEmpty() ? DiskIdentity.SAME : stored.disk();
         tickedNanos = nanos;

@@ -7,13 +7,18 @@ import java.util.Optional;
 /// @param record the content of the state file; empty if the disk was never in a pair
 /// @param lastSynced the generation in which the peer was last in sync, if the write-intent bitmap
 ///     covers every write since then
+/// @param markedBytes the size of the regions that the bitmap marks
 /// @param owner the volume's owner when the record was stored
 /// @hidden
 public record StoredState(
-        Optional<DurableRecord> record, DiskIdentity disk, Optional<Nonce> lastSynced, Optional<Ownership> owner) {
+        Optional<DurableRecord> record,
+        DiskIdentity disk,
+        Optional<Nonce> lastSynced,
+        long markedBytes,
+        Optional<Ownership> owner) {
     /// Creates the state of a volume that has no owner.
     public StoredState(Optional<DurableRecord> record, DiskIdentity disk, Optional<Nonce> lastSynced) {
-        this(record, disk, lastSynced, Optional.empty());
+        this(record, disk, lastSynced, 0, Optional.empty());
     }
 
     /// Returns the state of a known disk that has no write-intent bitmap.

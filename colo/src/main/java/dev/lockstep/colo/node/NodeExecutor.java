@@ -95,7 +95,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         Optional<DurableRecord> record =
                 stateFile.record().map(it -> hasBuffers ? path.secondary().verified(it) : it);
         StoredState stored = new StoredState(
-                record, stateFile.diskIdentity(), path.outOfSync().lastSyncedGeneration(), stateFile.owner());
+                record,
+                stateFile.diskIdentity(),
+                path.outOfSync().lastSyncedGeneration(),
+                path.outOfSync().markedBytes(),
+                stateFile.owner());
         StartDecision decision = StartDecision.decide(stored, options.role, options.force);
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);

@@ -140,6 +140,11 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         return log == null ? new BitSet() : log.marked(from / WriteIntentFile.REGION_BYTES, end);
     }
 
+    /// Returns the size of the regions that the write-intent bitmap marks.
+    public long markedBytes() {
+        return (long) marked(0, diskBytes).cardinality() * WriteIntentFile.REGION_BYTES;
+    }
+
     /// Returns the marked regions that have not been written since the previous call.
     BitSet idleRegions() {
         return log == null ? new BitSet() : log.idleRegions();

@@ -125,7 +125,7 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
         Step step = Machine.start(
                 decision,
                 settings,
-                new StoredState(record, disk, host.lastSynced, host.storedOwner),
+                new StoredState(record, disk, host.lastSynced, world.markedBytes, host.storedOwner),
                 sync,
                 force,
                 world.nonce(),

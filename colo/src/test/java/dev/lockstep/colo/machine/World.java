@@ -35,6 +35,10 @@ final class World {
     record InFlightWrite(Host from, Nonce incarnation, Nonce session, Host.Write write) {}
 
     final SplittableRandom random;
+
+    /// The size of the marked regions that a restarted node finds.
+    final long markedBytes;
+
     final Mutation mutation;
     final Invariants invariants;
     final Clients clients = new Clients(this);
@@ -93,6 +97,7 @@ final class World {
 
     World(long seed, Mutation mutation, Map<Probe, Integer> probes, @Nullable Consumer<String> trace) {
         this.random = new SplittableRandom(seed);
+        markedBytes = seed % 2 == 0 ? 0 : Long.MAX_VALUE;
         this.mutation = mutation;
         this.probes = probes;
         this.trace = trace;

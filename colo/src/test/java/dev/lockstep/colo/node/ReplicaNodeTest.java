@@ -297,9 +297,8 @@ class ReplicaNodeTest {
 
     @Slow
     @ParameterizedTest
-    @CsvSource({"SYNC, b, a", "COLO, a, b"})
-    void a_write_that_only_the_secondary_has_after_a_crash_of_the_primary_is_kept(
-            Mode mode, String primary, String secondary) throws Exception {
+    @CsvSource({"SYNC", "COLO"})
+    void a_write_that_only_the_secondary_has_after_a_crash_of_the_primary_is_kept(Mode mode) throws Exception {
         UnaryOperator<NodeOptions.Builder> options =
                 it -> mode == Mode.SYNC ? it : it.mode(mode).buffers(new Buffers.Ram());
         startPair(options);
@@ -312,7 +311,7 @@ class ReplicaNodeTest {
         Files.setLastModifiedTime(Files.write(disk("a"), new byte[SIZE]), modified);
 
         start("a", options);
-        awaitPair(primary, secondary);
+        awaitPair("a", "b");
         assertEquals(7, Files.readAllBytes(disk("a"))[0]);
         assertEqualDisks();
     }
