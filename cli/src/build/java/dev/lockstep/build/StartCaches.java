@@ -61,30 +61,28 @@ final class StartCaches {
             "img convert -c -f raw -O qcow2 raw made",
             "img create -f qcow2 image 4M",
             "img convert -f raw -O qcow2 raw image",
-            "img convert -f qcow2 -O raw image copied",
+            "img convert -f qcow2 -O raw image exported",
             "img measure -O qcow2 image",
             "img check image",
             "img info image",
             "img info --output=json image",
             "img map image",
             "img map --output=json image",
-            "img compare image copied",
+            "img compare image exported",
             "io -f qcow2 -c write_-q_0_64k -c read_-q_0_64k image");
 
     /// The command line of the node `%1$s`, whose peer is `%2$s`. `@NAME` stands for a TCP address on loopback.
     private static final String NODE = "colo node --name vm1 --disk %1$s -f raw --mode sync --tls-psk keys"
             + " --listen @%1$s.nbd --monitor @%1$s.qmp --export unix:%1$s.export --peer @%2$s.nbd --peer-monitor @%2$s.qmp";
 
-    /// Takes a node through both roles under load, so that no client waits for class loading in a first switchover.
+    /// Takes a node through both roles, so that no client waits for class loading in a first switchover.
     private static final List<String> ROLE_CHANGES = List.of(
             "colo failover --monitor @a.qmp --tls-psk keys --to latest --force",
             "colo switchover --monitor @a.qmp --tls-psk keys",
-            "img bench -q -w -f raw -c 10000 -d 32 nbd+unix:///vm1?socket=b.export",
             "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export",
             "colo switchover --monitor @b.qmp --tls-psk keys",
             "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=b.export",
-            "img bench -q -w -f raw -c 10000 -d 32 nbd+unix:///vm1?socket=a.export",
-            "img bench -q -w -f raw -c 5000 -d 1 --flush-interval 10 nbd+unix:///vm1?socket=a.export");
+            "io -f raw -c write_-q_0_4k -c read_-q_0_4k nbd+unix:///vm1?socket=a.export");
 
     private static final String DAEMON =
             "daemon --chardev socket,id=qmp,path=qmp,server=on,wait=off --monitor chardev=qmp"
@@ -141,17 +139,18 @@ final class StartCaches {
         choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp");
         Process daemon = start("daemon", List.of(DAEMON));
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
-        Process node = launch("pair", List.of("-XX:AOTCacheOutput=" + target.resolve("pair.new"), "-XX:+AOTRecordTraining"), List.of(NODE.formatted("a", "b")));
+        Process node = start("pair", List.of(NODE.formatted("a", "b")));
         Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
         if (listens(server, "socket")) {
+            Process images = start("images", IMAGES);
             keep("tools", start("tools", TOOLS));
-            keep("images", start("images", IMAGES));
+            keep("images", images);
         }
+        server.destroy();
         if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp")) {
             await(launch("roles", List.of("-XX:TieredStopAtLevel=1"), ROLE_CHANGES));
             keep("monitor", start("monitor", MONITOR));
         }
-        server.destroy();
         node.destroy();
         peer.destroy();
         daemon.destroy();
