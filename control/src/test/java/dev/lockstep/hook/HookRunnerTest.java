@@ -3,6 +3,7 @@ package dev.lockstep.hook;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import dev.lockstep.block.Slow;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -29,6 +30,7 @@ class HookRunnerTest {
                         .getMessage());
     }
 
+    @Slow
     @Test
     void a_time_out_kills_children_orphans_and_children_in_other_sessions() throws Exception {
         String script = """

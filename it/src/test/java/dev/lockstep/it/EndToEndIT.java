@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -33,6 +34,7 @@ class EndToEndIT {
 
     private final Random random = new Random(Seeds.next("EndToEndIT"));
 
+    @Slow
     @Test
     void a_killed_server_loses_no_flushed_write() throws Exception {
         String image = directory.resolve("disk.qcow2").toString();

@@ -429,6 +429,7 @@ class LiveJobTest {
         assertFalse(graph.nodes().stream().anyMatch(node -> node.name().startsWith("#")));
     }
 
+    @Slow
     @ParameterizedTest
     @EnumSource
     void a_cancelled_job_ends_while_its_target_hangs_and_cleans_up_afterwards(JobType kind) throws Exception {

@@ -15,7 +15,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 
 /// Simulates a running pair through one fault of a host, of its drive or of the arbiter.
 class SingleFaultTest {
-    private static final int HISTORIES = Rounds.of("lockstep.histories", 60);
+    private static final int HISTORIES = Math.ceilDiv(Rounds.of("lockstep.histories", 100_000), 1_600);
 
     /// Daemons that mishandle one fault, with the rule that each breaks.
     enum Defect implements Mutation {

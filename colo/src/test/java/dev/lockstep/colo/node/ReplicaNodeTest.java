@@ -109,6 +109,7 @@ class ReplicaNodeTest {
         assertEqualDisks();
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(strings = {"a", "b"})
     void a_client_on_either_host_does_not_notice_that_the_primarys_disk_fails(String host) throws Exception {
@@ -214,6 +215,7 @@ class ReplicaNodeTest {
         }
     }
 
+    @Slow
     @Test
     void requests_fail_when_no_node_has_served_them_within_the_client_timeout() throws Exception {
         startPair(it -> it.clientTimeout(Duration.ofSeconds(2)));
@@ -238,6 +240,7 @@ class ReplicaNodeTest {
         assertEquals(List.of("vm1 primary start", "vm1 primary switchover"), Files.readAllLines(log));
     }
 
+    @Slow
     @Test
     void the_result_of_a_hook_is_not_shown_in_the_other_role() throws Exception {
         startPair(it -> it.onPromote("true"));

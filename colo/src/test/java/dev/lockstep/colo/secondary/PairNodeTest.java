@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.PairTls;
@@ -137,6 +138,7 @@ class PairNodeTest {
         assertArrayEquals(Files.readAllBytes(disk("a")), Files.readAllBytes(disk("b")));
     }
 
+    @Slow
     @Test
     void nodes_swap_roles_and_the_last_primary_resumes_its_role() throws Exception {
         PairNode a = start("a", "b");
@@ -188,6 +190,7 @@ class PairNodeTest {
         assertEqualDisks();
     }
 
+    @Slow
     @Test
     void diverged_nodes_are_not_merged_after_split_brain() throws Exception {
         PairNode a = start("a", "b");

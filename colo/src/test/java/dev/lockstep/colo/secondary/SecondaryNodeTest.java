@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
@@ -182,6 +183,7 @@ class SecondaryNodeTest {
         }
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(ints = {0, SIZE / 4 - CLUSTER})
     void a_full_sync_drops_the_previous_state_when_there_is_no_space_for_it(int buffered) throws Exception {

@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.CrashDevice;
 import dev.lockstep.block.filter.fault.Fault;
@@ -160,6 +161,7 @@ class SecondaryStackTest {
         assertThrows(BlockException.class, () -> old.write(0, ByteBuffer.allocate(512), WriteFlag.NONE));
     }
 
+    @Slow
     @Test
     void full_buffers_refuse_the_primary_and_keep_the_checkpoint() throws Exception {
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Slow;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
@@ -94,6 +95,7 @@ class StateFileTest {
         assertEquals(Optional.of(following(2)), load());
     }
 
+    @Slow
     @Test
     void any_flipped_bit_is_noticed() throws IOException {
         store(following(1));

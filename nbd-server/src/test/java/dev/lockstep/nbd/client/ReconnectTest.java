@@ -153,6 +153,7 @@ class ReconnectTest {
         }
     }
 
+    @Slow
     @Test
     void a_read_to_a_stalled_server_is_resent_but_a_write_is_not() throws Exception {
         ConcurrentLinkedQueue<Received> repeated = new ConcurrentLinkedQueue<>();

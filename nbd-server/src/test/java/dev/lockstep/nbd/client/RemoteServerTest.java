@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.HeaderStyle;
 import dev.lockstep.nbd.NbdProtocol;
@@ -153,6 +154,7 @@ class RemoteServerTest {
         }
     }
 
+    @Slow
     @Test
     void a_server_that_never_answers_a_read_is_not_waited_for() throws Exception {
         try (FakeServer server = FakeServer.afterHandshake(true, wire -> wire.request());

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
@@ -227,6 +228,7 @@ class MisuseTest {
         }
     }
 
+    @Slow
     @Test
     void a_flood_of_reads_with_unread_replies_gets_backpressure() throws IOException {
         try (RawClient flood = RawClient.simple(address, "disk");
@@ -247,6 +249,7 @@ class MisuseTest {
         }
     }
 
+    @Slow
     @Test
     void a_flood_of_small_reads_with_unread_replies_gets_backpressure() throws IOException {
         try (RawClient flood = RawClient.simple(address, "disk")) {

@@ -223,6 +223,7 @@ class ProtectionTest {
         return Files.setPosixFilePermissions(hook, PosixFilePermissions.fromString("rwx------"));
     }
 
+    @Slow
     @Test
     void an_agent_that_is_stopped_leaves_no_guest_frozen() throws Exception {
         Path calls = directory.resolve("calls");

@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.Script;
 import dev.lockstep.block.filter.Tree;
@@ -98,6 +99,7 @@ class SnapshotAccessTest {
         }
     }
 
+    @Slow
     @Test
     void a_copy_that_times_out_counts_as_failed_and_completes_before_close() throws Exception {
         String slow =
