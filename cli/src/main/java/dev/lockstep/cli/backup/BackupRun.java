@@ -375,6 +375,7 @@ final class BackupRun {
             if (concluded) {
                 return;
             }
+            repository.startWriteback();
             server.awaitChange();
         }
     }

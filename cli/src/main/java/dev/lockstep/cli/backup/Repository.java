@@ -15,6 +15,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -47,6 +48,8 @@ final class Repository implements AutoCloseable {
 
     private final Path directory;
     private final RepositoryFiles files;
+    private final List<FileDevice> temporaries = new ArrayList<>();
+
     private final @Nullable EncryptionKey key;
     private final Closer locks = new Closer();
     private Manifest manifest;
@@ -155,7 +158,16 @@ final class Repository implements AutoCloseable {
 
     /// Creates the empty file of a new image.
     BlockDevice createTemporary(String file) throws IOException {
-        return files.create(temporary(file));
+        BlockDevice created = files.create(temporary(file));
+        if (created instanceof FileDevice device) {
+            temporaries.add(device);
+        }
+        return created;
+    }
+
+    /// Starts to write the new images to the drive, so that their final flush has little left to do.
+    void startWriteback() {
+        temporaries.forEach(FileDevice::startWriteback);
     }
 
     /// Atomically and durably replaces the list of backups, adds or replaces images, and deletes the images that no
