@@ -30,7 +30,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 
 /// Measures throughput and memory use with many concurrent clients, some of which misbehave. The figures are
-/// printed for BENCHMARKS.md.
+/// printed.
 @Isolated
 @NeedsPeers
 class ManyConnectionsIT {
