@@ -97,7 +97,9 @@ class VhostUserPairIT {
             first = startNode(0);
             guest.run(COMPARE);
 
-            // The restarted node hands over to its peer, and forwards.
+            // From here on, the guest's node forwards.
+            awaitPair(0);
+            Lockstep.succeed("colo", "switchover", "--monitor", monitor[0]);
             awaitPair(1);
             Lockstep.succeed("colo", "resize", "--monitor", monitor[1], "32M");
             await().atMost(VhostGuest.TIMEOUT)
