@@ -52,7 +52,8 @@ class SystemIT {
     private static final String FENCE_LOG = "/var/lib/lockstep/fenced";
     private static final String MAIN_PID = "systemctl show -P MainPID lockstep@vm1";
 
-    /// Stands in for the power controllers. It logs each request to power a host off in [#FENCE_LOG], and cuts no power.
+    /// Stands in for the power controllers. It logs each request to power a host off in [#FENCE_LOG], and cuts no
+    /// power.
     private static final String IPMITOOL = """
         #!/bin/sh
         host=${4%-bmc}
