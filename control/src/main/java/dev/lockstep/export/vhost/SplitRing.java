@@ -104,7 +104,8 @@ final class SplitRing {
         if (load(area, CLEARED_INDEX) != nextUsed) {
             // The last process may have ended between publishing a request and clearing its flag.
             setInflight(used.get(JAVA_INT, usedEntry(nextUsed - 1)) & (size - 1), false);
-            SHORT.setRelease(area, CLEARED_INDEX, (short) nextUsed);
+            VarHandle.releaseFence();
+            SHORT.set(area, CLEARED_INDEX, (short) nextUsed);
         }
         for (int head = 0; head < size; head++) {
             if (area.get(JAVA_BYTE, InflightArea.QUEUE_HEADER_BYTES + (long) head) != 0) {
@@ -211,7 +212,8 @@ final class SplitRing {
         storeUsed(INDEX, nextUsed);
         if (inflight != null) {
             setInflight(head, false);
-            SHORT.setRelease(inflight, CLEARED_INDEX, (short) nextUsed);
+            VarHandle.releaseFence();
+            SHORT.set(inflight, CLEARED_INDEX, (short) nextUsed);
         }
     }
 
@@ -246,7 +248,8 @@ final class SplitRing {
 
     private void setInflight(int head, boolean taken) {
         if (inflight != null) {
-            BYTE.setRelease(inflight, InflightArea.QUEUE_HEADER_BYTES + (long) head, (byte) (taken ? 1 : 0));
+            VarHandle.releaseFence();
+            BYTE.set(inflight, InflightArea.QUEUE_HEADER_BYTES + (long) head, (byte) (taken ? 1 : 0));
         }
     }
 
@@ -268,8 +271,10 @@ final class SplitRing {
         return (char) (short) SHORT.getAcquire(ring, offset);
     }
 
+    /// Stores use a fence and a plain write, because the JVM can crash if `setRelease` hits truncated memory.
     private void storeUsed(long offset, int value) throws ProtocolViolation {
-        SHORT.setRelease(used, offset, (short) value);
+        VarHandle.releaseFence();
+        SHORT.set(used, offset, (short) value);
         markUsed(offset, Short.BYTES);
     }
 
