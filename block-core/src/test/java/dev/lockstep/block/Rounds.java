@@ -1,12 +1,31 @@
 package dev.lockstep.block;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.function.IntPredicate;
+import java.util.stream.IntStream;
 
 /// The number of iterations of a randomised test. It is fixed, so that a seed replays the same work
 /// on any machine. The system property `lockstep.scale` multiplies it; `./verify --soak` sets that.
 public final class Rounds {
     private Rounds() {}
+
+    /// Returns whether `lockstep.scale` asks for more than the usual work.
+    public static boolean isSoak() {
+        return of(1) > 1;
+    }
+
+    /// Returns the step with which a test walks through its cases: `stride`, or 1 in the soak.
+    public static int stride(int stride) {
+        return isSoak() ? 1 : stride;
+    }
+
+    /// Returns every `stride`th case from the first, or all cases in the soak.
+    public static <T> List<T> sample(List<T> cases, int stride) {
+        return IntStream.iterate(0, index -> index < cases.size(), index -> index + stride(stride))
+                .mapToObj(cases::get)
+                .toList();
+    }
 
     /// Returns `count` times `lockstep.scale`.
     public static int of(int count) {

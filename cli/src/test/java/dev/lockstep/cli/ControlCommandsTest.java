@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
@@ -91,6 +92,7 @@ class ControlCommandsTest {
         assertHas("lockstep", run("ctl --config %s query-version", config));
     }
 
+    @Slow
     @Test
     void mismatched_tls_settings_are_named() throws IOException {
         Path keys = write("keys", KEY);
@@ -117,6 +119,7 @@ class ControlCommandsTest {
         assertHas("did you mean '%s'?".formatted(suggestion), run(command));
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(strings = {"nbd", "colo", "colo failover", "img convert"})
     void help_shows_the_help_of_a_command(String command) {

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.cli.common.OptionFile;
 import java.io.IOException;
 import java.nio.charset.Charset;
@@ -57,6 +58,7 @@ class OptionFileTest {
         return read.subList(2, read.size() - more.length - 2);
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(strings = {"UTF-8", "UTF-16", "UTF-16LE"})
     void a_file_reads_the_same_however_it_was_saved(String charset) throws IOException {

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.nio.ByteBuffer;
@@ -32,6 +33,7 @@ class LiveJobsTest extends WrittenDisk {
         assertArrayEquals(expected, seen());
     }
 
+    @Slow
     @Test
     void a_stream_makes_an_overlay_independent_while_it_is_written() throws Exception {
         run("blockdev-snapshot-sync", """
@@ -52,6 +54,7 @@ class LiveJobsTest extends WrittenDisk {
         assertArrayEquals(expected, seen());
     }
 
+    @Slow
     @Test
     void overlays_are_committed_inside_a_chain_and_at_its_top() throws Exception {
         for (String[] step : new String[][] {{"source", "first"}, {"first", "second"}, {"second", "third"}}) {
@@ -121,6 +124,7 @@ class LiveJobsTest extends WrittenDisk {
         run("blockdev-del", "{'node-name': 'near'}");
     }
 
+    @Slow
     @Test
     void a_backup_ends_without_affecting_the_guest_when_its_target_is_full() throws Exception {
         run("blockdev-add", """
@@ -175,6 +179,7 @@ class LiveJobsTest extends WrittenDisk {
     }
 
     /// The guest writes a counter to the first disk and then to the second, so the first is never behind.
+    @Slow
     @Test
     void several_disks_are_backed_up_at_one_point_in_time() throws Exception {
         for (String name : List.of("second", "copy")) {

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.nio.ByteBuffer;
@@ -115,6 +116,7 @@ class MirrorTest extends WrittenDisk {
     }
 
     /// The target has 64 KiB clusters, and each write fills only part of one.
+    @Slow
     @ParameterizedTest
     @ValueSource(strings = {"top", "none"})
     void a_shallow_mirror_shows_its_backing_image(String sync) throws Exception {

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.IOException;
@@ -24,6 +25,7 @@ class MovedFileTest {
     @TempDir
     private Path directory;
 
+    @Slow
     @ParameterizedTest
     @CsvSource({"raw, false", "raw, true", "qcow2, false", "qcow2, true"})
     void a_disk_keeps_its_files_after_they_are_renamed(String format, boolean replaced) throws Exception {

@@ -3,6 +3,7 @@ package dev.lockstep.control;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageText;
@@ -49,6 +50,7 @@ class RecordedNamesTest extends DaemonFixture {
         }
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(strings = {"slice", "backing", "quorum", "filter", "nested"})
     void every_command_records_a_name_that_shows_the_same_data(String kind) throws Exception {

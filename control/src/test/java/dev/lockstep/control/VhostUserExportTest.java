@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.export.vhost.TestFrontEnd;
 import dev.lockstep.unix.Descriptor;
@@ -128,6 +129,7 @@ final class VhostUserExportTest extends DaemonFixture {
         }
     }
 
+    @Slow
     @ParameterizedTest
     @CsvSource(delimiter = '|', quoteCharacter = '"', textBlock = """
         vhost-user-blk | 'writable': true                          | Parameter 'addr' is missing

@@ -254,6 +254,7 @@ class QmpServerTest {
         }
     }
 
+    @Slow
     @Test
     void similar_events_are_limited_to_one_per_second_and_the_last_is_kept() throws IOException {
         EventLimiter limiter = new EventLimiter(server);

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -93,7 +94,8 @@ class BackupGuideIT {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"raw", "qcow2"})
+    @ValueSource(strings = {"qcow2"})
+    @SoakSource({"raw"})
     void pulled_incremental_backups_restore_the_disk_at_their_point_in_time(String format) throws Exception {
         long seed = Seeds.get();
         System.out.println("BackupGuideIT: seed " + seed);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -60,6 +61,15 @@ class CephIT extends StoredDisks {
         net.run(rbd("create --size 1000B rbd/odd")).expectSuccess();
         ours("io", "-f", "raw", "-c", "write -P 4 512 512", name("odd"));
         ours("io", "-f", "raw", "-c", "read -P 4 512 512", name("odd"));
+    }
+
+    /// `GlusterIT` runs the same check in `./verify --all`.
+    @SuppressWarnings("JUnitMethodInvoked")
+    @SoakOnly
+    @Test
+    @Override
+    void a_pair_recognises_its_remote_disks_after_a_crash() {
+        super.a_pair_recognises_its_remote_disks_after_a_crash();
     }
 
     /// Ceph encrypts it, and QEMU's tools read it with the same options.

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
@@ -48,7 +49,7 @@ class ColoCommandLineIT {
 
     @Test
     void invalid_options_are_rejected_and_leave_no_files() throws Exception {
-        for (String name : List.of("1vm", "", "a/b", "a".repeat(32))) {
+        for (String name : Rounds.sample(List.of("a/b", "", "1vm", "a".repeat(32)), 4)) {
             assertRefused("letters", pair.secondaryCommand("--name", name));
         }
         assertRefused("--insecure", pair.secondaryCommand("--listen", "0.0.0.0:0"));

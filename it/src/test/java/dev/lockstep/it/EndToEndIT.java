@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.NbdUri;
@@ -27,7 +28,7 @@ class EndToEndIT {
     private static final int SIZE = 4 << 20;
 
     /// Enough requests for C2 to compile the request path.
-    private static final int WRITES = 12_000;
+    private static final int WRITES = Rounds.isSoak() ? 12_000 : 4_000;
 
     @TempDir
     Path directory;

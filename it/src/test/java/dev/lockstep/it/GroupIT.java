@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -51,7 +52,8 @@ class GroupIT {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"checkpoint", "latest"})
+    @ValueSource(strings = {"checkpoint"})
+    @SoakSource({"latest"})
     void after_a_failover_all_disks_are_at_the_same_point_in_time(String to) throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
         Lockstep secondary = startSecondary(disks("s"), "--buffers", "ram");

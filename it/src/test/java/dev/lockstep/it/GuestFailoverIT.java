@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
+import dev.lockstep.block.Rounds;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -100,8 +101,10 @@ class GuestFailoverIT {
         startWriters(guest, "/dev/nbd0");
 
         switchOver(guest, a, b);
-        switchOver(guest, b, a);
-        switchOver(guest, a, b);
+        if (Rounds.isSoak()) {
+            switchOver(guest, b, a);
+            switchOver(guest, a, b);
+        }
         failOver(guest, b, a);
 
         verifyFiles(guest, "/dev/nbd0");

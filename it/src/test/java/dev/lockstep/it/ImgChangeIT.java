@@ -8,6 +8,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -101,15 +102,17 @@ class ImgChangeIT {
             both("amend -f qcow2 -o " + options + " IMAGE");
             same();
         }
-        for (String refused : List.of(
-                "amend IMAGE",
-                "amend -o refcount_bits=8 IMAGE",
-                "amend -o lazy_refcounts=on IMAGE",
-                "amend -o cluster_size=4k IMAGE",
-                "amend -o backing_file=other IMAGE",
-                "amend -o compat=1.1,data_file=x IMAGE",
-                "amend -o compat=1.1,data_file_raw=on IMAGE",
-                "amend -o nonsense=1 IMAGE")) {
+        for (String refused : Rounds.sample(
+                List.of(
+                        "amend IMAGE",
+                        "amend -o refcount_bits=8 IMAGE",
+                        "amend -o lazy_refcounts=on IMAGE",
+                        "amend -o cluster_size=4k IMAGE",
+                        "amend -o backing_file=other IMAGE",
+                        "amend -o compat=1.1,data_file=x IMAGE",
+                        "amend -o compat=1.1,data_file_raw=on IMAGE",
+                        "amend -o nonsense=1 IMAGE"),
+                3)) {
             bothRefuse(refused);
         }
     }

@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -21,7 +22,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// the guest's flushed writes.
 @NeedsPeers
 class JobCrashIT {
-    private static final int KILLS = 3;
+    private static final int KILLS = Rounds.of(1);
 
     /// The number of writes between the guest's flushes.
     private static final int FLUSH_EVERY = 32;

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -27,7 +28,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 @NeedsPeers
 class LiveOverlayIT {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
-    private static final int KILLS = 4;
+    private static final int KILLS = Rounds.of(1);
 
     @TempDir
     private Path directory;

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -178,7 +179,7 @@ class NbdDropInIT {
                 List.of("--object", "secret,id=x,file=/none", image),
                 List.of("--de", image),
                 List.of("-k", "/" + "x".repeat(110), "-f", "raw", image));
-        for (List<String> options : wrong) {
+        for (List<String> options : Rounds.sample(wrong, 4)) {
             String[] theirs =
                     Stream.concat(Stream.of("qemu-nbd"), options.stream()).toArray(String[]::new);
             assertEquals(1, Peer.run(theirs).exit(), options::toString);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -53,11 +54,14 @@ class NbdQcow2IT {
     void every_way_to_name_a_chain_serves_what_qemu_nbd_serves() throws IOException {
         String mid = directory.resolve("sub/mid").toString();
         same("-r", "-f", "qcow2", "-A", top);
-        same("-r", "-A", top);
-        same("-f", "qcow2", top);
         same("-r", "-A", "-s", top);
-        same("-r", "-f", "raw", top);
-        same("-r", "--image-opts", "driver=qcow2,file.filename=" + top);
+        if (Rounds.isSoak()) {
+            same("-r", "-A", top);
+            same("-f", "qcow2", top);
+
+            same("-r", "-f", "raw", top);
+            same("-r", "--image-opts", "driver=qcow2,file.filename=" + top);
+        }
         same("-r", "--image-opts", "file.filename=%s,backing.l2-cache-size=1M".formatted(top));
         same(
                 "-r",
@@ -70,7 +74,8 @@ class NbdQcow2IT {
                 "json:{'driver':'qcow2','file.filename':'%s','backing':null}"
                         .formatted(top)
                         .replace('\'', '"'));
-        for (String snapshot : List.of("before", "1", "snapshot.name=before", "snapshot.id=1,snapshot.name=before")) {
+        for (String snapshot : Rounds.sample(
+                List.of("before", "1", "snapshot.name=before", "snapshot.id=1,snapshot.name=before"), 3)) {
             same("-l", snapshot, mid);
         }
         same("-r", "-B", "b0", mid);

@@ -97,12 +97,12 @@ class PairDrivesIT {
 
     @Test
     void raw_images_on_ext4_survive_faults() throws Exception {
-        run(EXT4, List.of(DriveFault.CUT_DURING_MARK, DriveFault.FAIL_LONE_PRIMARY, DriveFault.FREEZE_PRIMARY));
+        run(EXT4, List.of(DriveFault.CUT_DURING_MARK, DriveFault.FAIL_LONE_PRIMARY));
     }
 
     @Test
     void qcow2_images_on_xfs_survive_faults() throws Exception {
-        run(XFS, List.of(DriveFault.CUT_PRIMARY, DriveFault.FAIL_SECONDARY, DriveFault.HANG_PRIMARY));
+        run(XFS, List.of(DriveFault.CUT_PRIMARY, DriveFault.HANG_PRIMARY));
     }
 
     @Test

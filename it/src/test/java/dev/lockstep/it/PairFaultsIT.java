@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -133,7 +134,8 @@ class PairFaultsIT {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"ram", "folder"})
+    @ValueSource(strings = {"folder"})
+    @SoakSource({"ram"})
     void a_failover_killed_while_it_commits_is_refused_on_restart_and_can_be_overwritten(String place)
             throws IOException {
         String buffers = place.equals("ram") ? place : directory.resolve(place).toString();

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -151,7 +152,8 @@ class ReplicationIT {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {StorageDaemon.OURS, "7.2", "10"})
+    @ValueSource(strings = {StorageDaemon.OURS, "10"})
+    @SoakSource({"7.2"})
     void the_secondary_continues_from_the_checkpoint_when_the_primary_is_killed(String primaryProgram)
             throws Exception {
         Random random = new Random(SEED);

@@ -9,6 +9,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -27,7 +28,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Stalls the targets of jobs, with a frozen file system or a stopped NBD server, and checks that the guest, a
 /// cancellation, a switchover and a shutdown do not wait for them. The targets stay stalled until a test has ended.
@@ -58,7 +59,8 @@ class StalledTargetIT {
     }
 
     @ParameterizedTest
-    @EnumSource
+    @ValueSource(strings = {"FILE"})
+    @SoakSource({"NBD"})
     void a_backup_fails_and_a_cancelled_mirror_ends_and_the_guest_continues(Storage storage) throws Exception {
         List<String> targets = createTargets(storage, "backup", "mirror");
         Lockstep server = serve();
@@ -92,7 +94,8 @@ class StalledTargetIT {
     }
 
     @ParameterizedTest
-    @EnumSource
+    @ValueSource(strings = {"NBD"})
+    @SoakSource({"FILE"})
     void a_shutdown_completes_the_write_that_waits_and_closes_the_disk(Storage storage) throws Exception {
         List<String> targets = createTargets(storage, "backup");
         Lockstep server = serve();

@@ -56,7 +56,7 @@ class VhostUserPairIT {
             mode = checkpoint
             checkpoint-every = 3600
             buffers = ram
-            heartbeat-timeout = 30
+            heartbeat-timeout = 12
             export = unix:%1$s.nbd
             vhost-user-blk = %2$s
             listen = %3$s

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.colo.machine.Order.Supervise;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.colo.vm.Supervisor;
@@ -14,6 +15,7 @@ import dev.lockstep.it.CheckpointTrap.Point;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.atomic.AtomicReference;
@@ -46,7 +48,7 @@ class VmCheckpointIT {
                 VmHost b = new VmHost(directory, "b", trap)) {
             boot(a, b, () -> b.start(VmRig.linuxGuest()));
             VmHost primary = a;
-            for (Point point : Point.values()) {
+            for (Point point : Rounds.sample(List.of(Point.values()), 2)) {
                 VmHost secondary = primary == a ? b : a;
                 boolean returns = !secondary.process().isAlive();
                 if (returns) {

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cli.demo.CountingGuest;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -99,6 +100,7 @@ class VmFailuresIT {
         expectTakeover(a);
     }
 
+    @SoakOnly
     @Test
     void the_guest_survives_the_loss_of_its_qemu() throws Exception {
         a.qemu().destroy();

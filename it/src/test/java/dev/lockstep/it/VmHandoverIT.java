@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.cli.demo.CountingGuest;
 import dev.lockstep.it.CheckpointTrap.Point;
 import java.nio.file.Path;
@@ -25,7 +26,8 @@ class VmHandoverIT {
     /// After TERM, QEMU flushes its disks before it exits. After STOP, the primary repeats its checkpoint request
     /// until the guest time-out.
     @ParameterizedTest
-    @ValueSource(strings = {"TERM", "STOP"})
+    @ValueSource(strings = {"STOP"})
+    @SoakSource({"TERM"})
     void the_standby_guest_takes_over_from_a_qemu_that_is_lost_during_a_checkpoint(
             String signal, @TempDir Path directory) throws Exception {
         CheckpointTrap trap = new CheckpointTrap();

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cli.demo.CountingGuest;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Event;
@@ -72,6 +73,7 @@ class VmProtectionIT {
     }
 
     /// The empty memory is about 1 MB in the stream, which the primary has sent long before it has arrived.
+    @SoakOnly
     @Test
     void a_first_copy_may_take_longer_than_the_guest_timeout() throws Exception {
         bytesPerSecond = 150_000;

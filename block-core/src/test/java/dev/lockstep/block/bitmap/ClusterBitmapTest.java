@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import java.util.BitSet;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
@@ -97,6 +98,7 @@ class ClusterBitmapTest {
         assertThrows(IndexOutOfBoundsException.class, () -> bitmap.set(5, 4));
     }
 
+    @Slow
     @Test
     void a_huge_range_that_is_set_at_once_takes_no_memory_for_its_bits() {
         long size = 1L << 38;

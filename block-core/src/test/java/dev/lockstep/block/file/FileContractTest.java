@@ -2,6 +2,7 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileOptions.Aio;
 import java.io.IOException;
@@ -86,6 +87,7 @@ class FileContractTest {
 
     @Nested
     @ExtendWith(OnVirtualThread.class)
+    @Slow
     class NoneOnDiskWithThreads extends InDirectory {
         NoneOnDiskWithThreads() {
             super(OnDisk.PARENT, CacheMode.NONE, Aio.THREADS);
@@ -93,6 +95,7 @@ class FileContractTest {
     }
 
     @Nested
+    @Slow
     class WritethroughOnDisk extends InDirectory {
         WritethroughOnDisk() {
             super(OnDisk.PARENT, CacheMode.WRITETHROUGH);
@@ -100,6 +103,7 @@ class FileContractTest {
     }
 
     @Nested
+    @Slow
     class DirectsyncOnDisk extends InDirectory {
         DirectsyncOnDisk() {
             super(OnDisk.PARENT, CacheMode.DIRECTSYNC);
@@ -107,6 +111,7 @@ class FileContractTest {
     }
 
     @Nested
+    @Slow
     class UnsafeOnDisk extends InDirectory {
         UnsafeOnDisk() {
             super(OnDisk.PARENT, CacheMode.UNSAFE);
@@ -121,6 +126,7 @@ class FileContractTest {
     }
 
     @Nested
+    @Slow
     class WritethroughOnTmpfs extends InDirectory {
         WritethroughOnTmpfs() {
             super(Path.of("/dev/shm"), CacheMode.WRITETHROUGH);
@@ -128,6 +134,7 @@ class FileContractTest {
     }
 
     @Nested
+    @Slow
     class UnsafeOnTmpfs extends InDirectory {
         UnsafeOnTmpfs() {
             super(Path.of("/dev/shm"), CacheMode.UNSAFE);

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.CrashDevice;
 import dev.lockstep.block.graph.Gate;
@@ -33,6 +34,7 @@ class WriteIntentFileTest {
     private static final long DISK_BYTES = (long) REGIONS * WriteIntentFile.REGION_BYTES - 512;
     private static final UUID COPY = new UUID(3, 4);
 
+    @Slow
     @Test
     void every_written_region_is_marked_after_a_power_failure() throws Exception {
         Random random = new Random(Seeds.next("WriteIntentFileTest"));

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.graph.Access;
@@ -119,6 +120,7 @@ class BusyDiskTest {
         }
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void a_mirror_contains_every_write(boolean atOnce) throws Exception {

@@ -11,6 +11,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.RecordingDevice;
@@ -134,6 +135,7 @@ class JobCrashTest {
         assertTrue(states > 20, () -> states + " states");
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void an_interrupted_commit_leaves_the_top_contents_unchanged(boolean qed) throws Exception {
@@ -150,6 +152,7 @@ class JobCrashTest {
         }
     }
 
+    @Slow
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void an_interrupted_rebase_preserves_the_guest_data(boolean qed) throws Exception {

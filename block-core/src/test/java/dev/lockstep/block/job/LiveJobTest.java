@@ -283,6 +283,7 @@ class LiveJobTest {
     }
 
     /// Sends every command to a job in one state. Only the commands valid in that state are accepted.
+    @Slow
     @ParameterizedTest
     @EnumSource(names = {"RUNNING", "PAUSED", "READY", "STANDBY", "PENDING", "CONCLUDED"})
     void orders_are_taken_when_they_fit(Status snapshot) throws Exception {

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.nio.ByteBuffer;
@@ -34,6 +35,7 @@ class LuksHeaderTest {
         assertEquals(bytes, read.encode());
     }
 
+    @Slow
     @Test
     void a_wrong_password_is_refused() throws BlockException {
         Gate file = new Gate(new MemoryDevice(VOLUME_BYTES));
@@ -62,6 +64,7 @@ class LuksHeaderTest {
     }
 
     /// An accepted header must not cause reads outside the volume.
+    @Slow
     @Test
     void a_damaged_header_is_refused_or_harmless() throws BlockException {
         long seed = Seeds.next("LuksHeaderTest");

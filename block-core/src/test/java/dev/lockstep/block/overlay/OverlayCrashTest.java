@@ -83,6 +83,7 @@ class OverlayCrashTest {
         });
     }
 
+    @Slow
     @Test
     void no_crash_in_a_long_concurrent_history_loses_durable_data() throws Exception {
         Random seeds = new Random(Seeds.next("OverlayCrashTest"));

@@ -8,6 +8,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -71,7 +72,7 @@ class CompressedImageTest {
 
     @Test
     void qemu_verifies_images_after_any_mix_of_writes() throws Exception {
-        for (int turn = 0; turn < 24; turn++) {
+        for (int turn = 0; turn < Rounds.of(6); turn++) {
             int bits = 9 + random.nextInt(13);
             boolean extended = bits >= 14 && random.nextBoolean();
             String options = "%s,refcount_bits=%d,extended_l2=%s"

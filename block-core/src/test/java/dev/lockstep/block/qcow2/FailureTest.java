@@ -11,6 +11,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.RecordingDevice;
 import dev.lockstep.block.filter.FilterDevice;
@@ -129,7 +130,7 @@ class FailureTest {
     void a_repair_that_cannot_read_a_table_frees_nothing() throws Exception {
         byte[] contents = new byte[SIZE];
         byte[] image = imageWithEveryTable(contents);
-        for (Repair repair : List.of(Repair.LEAKS, Repair.ALL)) {
+        for (Repair repair : Rounds.sample(List.of(Repair.ALL, Repair.LEAKS), 2)) {
             int unreadable = 0;
             for (int at = CLUSTER; at < image.length; at += CLUSTER) {
                 RecordingDevice file = new RecordingDevice(image);

@@ -7,6 +7,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.ResizableFilter;
@@ -162,7 +163,7 @@ class BackupFaultTest {
             NbdUri disk = disks.uri("a");
             assertEquals("full", backups.run(disks.address, disk));
             int step = 0;
-            for (boolean fired = true; fired; step++) {
+            for (boolean fired = true; fired; step += Rounds.stride(3)) {
                 int before = Repository.readManifest(backups.directory).nextId() - 1;
                 Backups.write(disk, (long) (step % 4) * CLUSTER, 512, step + 1);
                 Faults faults = new Faults(step, kill);
@@ -205,7 +206,7 @@ class BackupFaultTest {
             }
         }
         int step = 0;
-        for (boolean fired = true; fired; step++) {
+        for (boolean fired = true; fired; step += Rounds.stride(3)) {
             Backups backups = new Backups(Files.createDirectory(tempDir.resolve("repo" + step)));
             backups.expected.putAll(original.expected);
             for (String file : Stream.concat(Stream.of("manifest.json"), original.imageFiles().stream())

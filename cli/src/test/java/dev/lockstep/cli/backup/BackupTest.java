@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -58,6 +59,7 @@ class BackupTest {
         assertEquals(List.of(3), backups.assertRestorable());
     }
 
+    @Slow
     @Test
     void writes_during_a_run_belong_to_the_next_backup() throws Exception {
         Backups backups = repository();
@@ -92,6 +94,7 @@ class BackupTest {
         return disks.execute("query-jobs", "{}").path(0).path("id").asText();
     }
 
+    @Slow
     @Test
     void a_full_backup_reports_why_the_bitmap_was_not_used() throws Exception {
         Backups backups = repository();
@@ -136,6 +139,7 @@ class BackupTest {
                         .getFirst());
     }
 
+    @Slow
     @Test
     void damage_fails_verify_restore_and_prune() throws Exception {
         Backups backups = repository();

@@ -10,6 +10,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.cli.common.UsageError;
@@ -47,7 +48,8 @@ class RunOptionsTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"plain", "compressed", "encrypted"})
+    @ValueSource(strings = {"encrypted", "compressed"})
+    @SoakSource({"plain"})
     @NeedsPeers
     void qemu_img_reads_the_chains_before_and_after_a_prune(String kind) throws Exception {
         Backups backups = backups(SIZE);

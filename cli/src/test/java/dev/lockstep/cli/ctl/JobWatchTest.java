@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -23,12 +24,14 @@ class JobWatchTest {
     @TempDir
     private Path directory;
 
+    @Slow
     @ParameterizedTest
     @ValueSource(strings = {"running", "waiting", "aborting"})
     void a_failed_job_is_never_reported_as_completed(String status) throws Exception {
         assertEquals("job 'j' has failed: disk full", failure(status, "BLOCK_JOB_COMPLETED", "disk full"));
     }
 
+    @Slow
     @Test
     void a_cancelled_job_is_never_reported_as_completed() throws Exception {
         assertEquals("job 'j' was cancelled", failure("running", "BLOCK_JOB_CANCELLED", ""));

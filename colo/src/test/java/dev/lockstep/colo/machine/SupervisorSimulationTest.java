@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.colo.vm.Policy;
 import dev.lockstep.colo.vm.Policy.Decision;
 import dev.lockstep.colo.vm.Situation;
@@ -63,6 +64,7 @@ class SupervisorSimulationTest {
                 });
     }
 
+    @Slow
     @Test
     void output_without_the_lease_is_caught() {
         assertCaught(Set.of("only one guest acts as the primary"), new Mutation() {

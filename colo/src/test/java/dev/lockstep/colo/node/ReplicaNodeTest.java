@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
@@ -85,6 +86,7 @@ class ReplicaNodeTest {
         }
     }
 
+    @Slow
     @ParameterizedTest
     @EnumSource(names = {"SYNC", "CHECKPOINT"})
     void a_client_keeps_its_connection_through_switchovers_a_resize_and_a_failover(Mode mode) throws Exception {
@@ -127,6 +129,7 @@ class ReplicaNodeTest {
         assertEqualDisks();
     }
 
+    @Slow
     @Test
     void a_client_on_the_secondary_does_not_notice_that_its_hosts_disk_fails() throws Exception {
         startPair(it -> it);
@@ -181,6 +184,7 @@ class ReplicaNodeTest {
         }
     }
 
+    @Slow
     @Test
     void the_first_write_on_another_host_ends_the_previous_hosts_writes() throws Exception {
         startPair(it -> it);
@@ -206,6 +210,7 @@ class ReplicaNodeTest {
         }
     }
 
+    @Slow
     @Test
     void the_primary_role_can_follow_the_writer() throws Exception {
         startPair(it -> it.primaryFollowsWriter(true));
@@ -249,6 +254,7 @@ class ReplicaNodeTest {
         await().atMost(TIMEOUT).until(() -> health("a").hook() == null);
     }
 
+    @Slow
     @Test
     void a_secondary_whose_disk_was_replaced_while_it_was_stopped_gets_a_full_resync() throws Exception {
         startPair(it -> it);
@@ -279,7 +285,8 @@ class ReplicaNodeTest {
 
     @Slow
     @ParameterizedTest
-    @ValueSource(strings = {"target", "monitor"})
+    @ValueSource(strings = {"target"})
+    @SoakSource({"monitor"})
     void both_nodes_report_a_secondary_that_cannot_connect_to_its_primary(String address) throws Exception {
         startPair(it -> it);
         Path socket = directory.resolve("a." + address);

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
@@ -353,6 +354,7 @@ class PairDeviceTest {
         assertTrue(held.failure.get() instanceof BlockException);
     }
 
+    @Slow
     @Test
     void a_resync_under_guest_writes_makes_the_disks_equal_and_reports_progress() throws Exception {
         long seed = Seeds.get();

@@ -353,6 +353,7 @@ class PrimaryNodeTest {
         assertSame();
     }
 
+    @Slow
     @Test
     void a_lost_secondary_is_still_marked_stale_after_a_failed_resync() throws Exception {
         BareSecondary secondary = secondary();
@@ -406,6 +407,7 @@ class PrimaryNodeTest {
         assertSame();
     }
 
+    @Slow
     @Test
     void checkpoints_are_taken_automatically_when_configured() throws Exception {
         PrimaryNode node =

@@ -172,6 +172,7 @@ class PairNodeTest {
         assertEquals(List.of(), kept("b"));
     }
 
+    @Slow
     @Test
     void a_new_primary_immediately_accepts_commands_that_need_a_pair() throws Exception {
         PairNode a = start("a", "b");

@@ -135,6 +135,7 @@ class SecondaryNodeTest {
         }
     }
 
+    @Slow
     @Test
     void an_interrupted_full_sync_leaves_an_inconsistent_copy_that_cannot_be_promoted() throws Exception {
         primary.join(SyncMode.FULL, false);
@@ -277,6 +278,7 @@ class SecondaryNodeTest {
         }
     }
 
+    @Slow
     @Test
     void a_stale_node_is_promoted_only_by_force() throws Exception {
         primary.join(SyncMode.NONE, false);
@@ -291,6 +293,7 @@ class SecondaryNodeTest {
         node.failover(FailoverTo.LATEST, true);
     }
 
+    @Slow
     @Test
     void an_unrelated_primary_cannot_mark_the_secondary_stale() throws Exception {
         primary.join(SyncMode.NONE, false);
@@ -298,6 +301,7 @@ class SecondaryNodeTest {
         assertEquals(State.RUNNING, node.status().state());
     }
 
+    @Slow
     @Test
     void a_clean_stop_of_both_lets_the_pair_resume_and_shows_the_checkpoint() throws Exception {
         primary.join(SyncMode.NONE, false);
@@ -336,6 +340,7 @@ class SecondaryNodeTest {
         }
     }
 
+    @Slow
     @Test
     void a_clean_stop_keeps_what_the_guest_wrote_over_durable_buffers_flushed_or_not() throws Exception {
         buffers = new Buffers.Durable(directory.resolve("durable"));
@@ -354,6 +359,7 @@ class SecondaryNodeTest {
         }
     }
 
+    @Slow
     @Test
     void a_promoted_node_serves_after_a_restart_and_is_overwritten_only_by_force() throws Exception {
         primary.join(SyncMode.NONE, false);

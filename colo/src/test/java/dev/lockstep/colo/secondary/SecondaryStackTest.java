@@ -40,6 +40,7 @@ class SecondaryStackTest {
     @TempDir
     Path directory;
 
+    @Slow
     @Test
     void the_guest_sees_the_checkpoint_and_its_own_writes_through_any_history() throws Exception {
         long seed = Seeds.next("stack history");
@@ -82,6 +83,7 @@ class SecondaryStackTest {
         }
     }
 
+    @Slow
     @Test
     void a_flush_after_a_failover_makes_everything_before_it_durable() throws Exception {
         long seed = Seeds.next("stack and a power cut");

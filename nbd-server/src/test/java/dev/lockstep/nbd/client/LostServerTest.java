@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Pending;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.conformance.Covers;
@@ -108,6 +109,7 @@ class LostServerTest {
     }
 
     /// Only a replicated pair requires a server to reply quickly.
+    @Slow
     @Test
     void the_connect_timeout_does_not_apply_to_a_slow_server() throws Exception {
         Duration connect = Duration.ofMillis(200);

@@ -359,6 +359,7 @@ class ReconnectTest {
         }
     }
 
+    @Slow
     @Test
     void our_own_server_restarted_under_load_loses_nothing() throws Exception {
         Exports exports = Exports.of(new Export("disk", new Gate(new MemoryDevice(8 << 20))));

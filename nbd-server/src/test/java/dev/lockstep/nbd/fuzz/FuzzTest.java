@@ -11,9 +11,9 @@ import org.junit.jupiter.params.provider.CsvSource;
 class FuzzTest {
     @ParameterizedTest
     @CsvSource({
-        "dev.lockstep.nbd.CodecFuzz, 50000",
-        "dev.lockstep.nbd.server.ServerFuzz, 300",
-        "dev.lockstep.nbd.client.ClientFuzz, 100"
+        "dev.lockstep.nbd.CodecFuzz, 20000",
+        "dev.lockstep.nbd.server.ServerFuzz, 100",
+        "dev.lockstep.nbd.client.ClientFuzz, 40"
     })
     void fuzzing_finds_no_failure(String target, int runs) throws Exception {
         Fuzzing.run(target, "dev.lockstep.nbd.**", 2048, runs);

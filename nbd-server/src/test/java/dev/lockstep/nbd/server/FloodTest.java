@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
@@ -147,6 +148,7 @@ class FloodTest {
         }
     }
 
+    @Slow
     @Test
     void an_option_sent_byte_by_byte_has_the_usual_deadline() throws IOException {
         try (NbdServer strictServer = MisuseTest.shortTimeoutServer();

@@ -116,6 +116,7 @@ class MisuseTest {
         }
     }
 
+    @Slow
     @Test
     void a_handshake_that_trickles_is_dropped_at_its_deadline() throws IOException {
         try (NbdServer strictServer = shortTimeoutServer();

@@ -2,6 +2,7 @@ package dev.lockstep.nbd.server;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
 import java.io.BufferedReader;
@@ -20,6 +21,7 @@ class PlainJvmTest {
     @TempDir
     private Path directory;
 
+    @Slow
     @Test
     void a_server_runs_in_a_jvm_without_special_flags() throws IOException {
         byte[] bytes = new byte[MIB];

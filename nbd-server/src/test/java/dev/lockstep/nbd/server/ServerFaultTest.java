@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.nbd.Address;
@@ -146,6 +147,7 @@ class ServerFaultTest {
         }
     }
 
+    @Slow
     @Test
     void closing_the_server_does_not_wait_for_a_delay() throws IOException {
         InjectedFault fault = inject("flush,delay=10000s");

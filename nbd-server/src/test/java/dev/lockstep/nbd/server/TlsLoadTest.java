@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdProtocol;
 import dev.lockstep.nbd.Option;
@@ -28,7 +29,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 @Order(1)
 class TlsLoadTest extends TlsServing {
     @ParameterizedTest
-    @ValueSource(booleans = {false, true})
+    @ValueSource(strings = {"true"})
+    @SoakSource({"false"})
     void hundreds_of_half_open_handshakes_block_no_client_and_time_out(boolean withKeys) throws IOException {
         // The first handshake of a process takes longer.
         serve(withKeys, LONG);
@@ -52,7 +54,8 @@ class TlsLoadTest extends TlsServing {
     }
 
     @ParameterizedTest
-    @ValueSource(booleans = {false, true})
+    @ValueSource(strings = {"false"})
+    @SoakSource({"true"})
     void a_flood_of_tls_reads_with_unread_replies_gets_backpressure(boolean withKeys) throws IOException {
         serve(withKeys, LONG);
         for (int length : List.of(4096, 1 << 20)) {
@@ -87,7 +90,8 @@ class TlsLoadTest extends TlsServing {
 
     /// The expensive part of a handshake runs off the event loop.
     @ParameterizedTest
-    @ValueSource(booleans = {false, true})
+    @ValueSource(strings = {"false"})
+    @SoakSource({"true"})
     void two_hundred_concurrent_handshakes_do_not_delay_other_clients(boolean withKeys) throws Exception {
         serve(withKeys, LONG);
         try (RawClient other = encrypted(withKeys)) {

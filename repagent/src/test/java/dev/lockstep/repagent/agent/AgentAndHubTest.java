@@ -187,6 +187,7 @@ class AgentAndHubTest {
         assertTrue(status().path("journalBytes").asLong() < MIB);
     }
 
+    @Slow
     @Test
     void writes_of_parts_of_sectors_leave_every_point_exact() throws Exception {
         createDisk(MIB);
@@ -202,6 +203,7 @@ class AgentAndHubTest {
         }
     }
 
+    @Slow
     @Test
     void a_disk_grows_while_it_is_protected() throws Exception {
         createDisk(MIB + 512);

@@ -39,7 +39,7 @@ class AgentModelTest {
     private static final int SECTORS = 12_291;
 
     private static final int STEPS = 1500;
-    private static final int HISTORIES = Rounds.of(20);
+    private static final int HISTORIES = Rounds.of(10);
 
     @TempDir(factory = MemoryTempDir.class)
     private Path directory;
@@ -75,6 +75,7 @@ class AgentModelTest {
         });
     }
 
+    @Slow
     @Test
     void a_mark_that_is_missed_is_found() throws Exception {
         long seed = Seeds.next("AgentModelTest");

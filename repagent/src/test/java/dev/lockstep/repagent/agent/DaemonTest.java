@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Slow;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.nbd.Address;
@@ -32,6 +33,7 @@ class DaemonTest {
     @TempDir
     private Path directory;
 
+    @Slow
     @Test
     void a_node_is_protected_while_its_agent_cannot_be_removed() throws Exception {
         try (RandomAccessFile disk =

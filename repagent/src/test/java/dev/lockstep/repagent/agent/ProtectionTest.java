@@ -193,6 +193,7 @@ class ProtectionTest {
         guest.close();
     }
 
+    @Slow
     @Test
     void the_freeze_hook_quiesces_a_recovery_point() throws Exception {
         Path calls = directory.resolve("calls");
@@ -260,6 +261,7 @@ class ProtectionTest {
         guest.close();
     }
 
+    @Slow
     @Test
     void no_recovery_point_lacks_a_disk_that_was_added() throws Exception {
         BlockDevice guest = protect(null);

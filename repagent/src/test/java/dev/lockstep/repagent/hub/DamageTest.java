@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.repagent.ExtentCursor;
 import dev.lockstep.repagent.Message;
 import java.io.IOException;
@@ -148,6 +149,7 @@ class DamageTest {
         return disks.replica().journal().segments().getFirst();
     }
 
+    @Slow
     @Test
     void no_flipped_bit_in_a_segment_gives_wrong_data() throws IOException {
         String file = firstSegment().span().fileName();

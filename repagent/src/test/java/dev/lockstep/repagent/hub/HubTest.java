@@ -294,6 +294,7 @@ class HubTest {
         }
     }
 
+    @Slow
     @Test
     void an_agent_without_the_key_is_rejected() throws Exception {
         hub.close();

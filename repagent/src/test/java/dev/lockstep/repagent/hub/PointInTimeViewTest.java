@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.nbd.Export;
 import java.io.IOException;
@@ -80,6 +81,7 @@ class PointInTimeViewTest {
         return found.array();
     }
 
+    @Slow
     @Test
     void a_view_stays_as_it_is_while_everything_changes() throws Exception {
         Random random = new Random(Seeds.next("PointInTimeViewTest"));
@@ -115,6 +117,7 @@ class PointInTimeViewTest {
         }
     }
 
+    @Slow
     @Test
     void old_recovery_points_are_thinned_and_named_ones_stay() throws Exception {
         Instant start = NOON.minus(Duration.ofHours(30));

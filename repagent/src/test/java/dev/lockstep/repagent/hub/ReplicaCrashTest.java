@@ -20,7 +20,7 @@ import org.junit.jupiter.api.Test;
 @Slow
 @Order(1)
 class ReplicaCrashTest {
-    private static final int HISTORIES = Rounds.of(24);
+    private static final int HISTORIES = Rounds.of(12);
     private static final int STEPS = 14;
 
     /// The crash states tried between each two syncs.

@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -113,6 +114,7 @@ class BlklogwritesTest extends BlockDeviceContract {
         assertEquals(3, records.getFirst().data()[2]);
     }
 
+    @Slow
     @Test
     void concurrent_writes_are_logged_in_the_order_they_reach_the_disk() throws Exception {
         Random random = new Random(Seeds.next("BlklogwritesTest"));

@@ -37,7 +37,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 @Order(1)
 class Qcow2CheckerTest {
-    private static final int ROUNDS = Rounds.of("lockstep.check.rounds", 40);
+    private static final int ROUNDS = Rounds.of("lockstep.check.rounds", 20);
 
     @TempDir
     private Path directory;

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Random;
@@ -24,6 +25,7 @@ class ClusterCodecTest {
 
     private final Random random = new Random(Seeds.next("ClusterCodecTest"));
 
+    @Slow
     @ParameterizedTest
     @FieldSource("CODECS")
     void a_cluster_of_any_size_round_trips_despite_trailing_bytes(ClusterCodec codec) throws BlockException {
@@ -89,6 +91,7 @@ class ClusterCodecTest {
         }
     }
 
+    @Slow
     @ParameterizedTest
     @FieldSource("CODECS")
     void malicious_input_yields_a_cluster_or_is_reported_as_corrupt(ClusterCodec codec) throws BlockException {
