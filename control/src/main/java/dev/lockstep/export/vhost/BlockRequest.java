@@ -45,8 +45,11 @@ final class BlockRequest {
     private static final byte S_IOERR = 1;
     private static final byte S_UNSUPP = 2;
 
-    /// A smaller read is copied to guest memory, which costs no more than examining the graph.
+    /// A smaller transfer is copied, which costs no more than examining the graph.
     private static final int UNCOPIED_BYTES_MIN = 16 << 10;
+
+    /// A smaller read takes less time than passing it to another thread.
+    private static final int PARALLEL_BYTES_MIN = 256 << 10;
 
     /// What the requests of a queue share.
     ///
@@ -78,6 +81,12 @@ final class BlockRequest {
 
     /// The data of the blocking step.
     private @Nullable ByteBuffer buffer;
+
+    /// The guest memory that the blocking step fills from the page cache. The step resets it if the data is not cached.
+    private @Nullable MemorySegment parallelTarget;
+
+    /// Whether the data was found not to be cached.
+    private boolean uncached;
 
     private @Nullable BlockException failure;
 
@@ -163,8 +172,9 @@ final class BlockRequest {
 
     /// Continues as far as possible without blocking.
     ///
+    /// @param busy whether the queue has other requests, so that a large read should use another core
     /// @return true if the request is complete; false if [#runBlockingStep] must follow
-    boolean advance() throws ProtocolViolation {
+    boolean advance(boolean busy) throws ProtocolViolation {
         while (status == PENDING) {
             Lease current = context.disk.leaseNow();
             if (lease != null && !lease.equals(current)) {
@@ -179,7 +189,7 @@ final class BlockRequest {
                 acknowledge(current);
             } else {
                 lease = current;
-                if ((type != T_IN && type != T_OUT) || !transfer(current)) {
+                if ((type != T_IN && type != T_OUT) || !transfer(current, busy)) {
                     return false;
                 }
             }
@@ -189,6 +199,7 @@ final class BlockRequest {
 
     private void restart() {
         releaseBuffer();
+        parallelTarget = null;
         lease = null;
         failure = null;
         done = 0;
@@ -207,18 +218,29 @@ final class BlockRequest {
     }
 
     /// Takes the result of a blocking step, or transfers the next part. Returns false if that part must block.
-    private boolean transfer(Lease current) throws ProtocolViolation {
+    private boolean transfer(Lease current, boolean busy) throws ProtocolViolation {
         int bytes;
-        if (buffer != null) {
+        if (parallelTarget != null) {
+            chain.writable().markDirty(done, parallelTarget);
+            bytes = (int) parallelTarget.byteSize();
+            parallelTarget = null;
+        } else if (buffer != null) {
             bytes = buffer.limit();
             if (type == T_IN) {
                 chain.writable().write(done, MemorySegment.ofBuffer(buffer.rewind()));
             }
             releaseBuffer();
         } else {
-            bytes = (int) Math.min(length - done, context.scratch.capacity());
+            int stepBytes = (int) Math.min(length - done, TransferBuffers.BYTES_MAX);
+            if (type == T_IN && busy && !uncached && stepBytes >= PARALLEL_BYTES_MIN) {
+                parallelTarget = uncopied(current, stepBytes);
+                if (parallelTarget != null) {
+                    return false;
+                }
+            }
+            bytes = Math.min(stepBytes, context.scratch.capacity());
             if (!transferNow(current, bytes)) {
-                buffer = TransferBuffers.take((int) Math.min(length - done, TransferBuffers.BYTES_MAX));
+                buffer = TransferBuffers.take(stepBytes);
                 if (type == T_OUT) {
                     chain.readable().read(HEADER_BYTES + done, MemorySegment.ofBuffer(buffer));
                 }
@@ -230,27 +252,39 @@ final class BlockRequest {
         return true;
     }
 
+    /// Returns the guest memory of the next part if the disk may use it directly; otherwise null.
+    private @Nullable MemorySegment uncopied(Lease current, int bytes) {
+        if (bytes < UNCOPIED_BYTES_MIN || !current.isPlainFile()) {
+            return null;
+        }
+        return type == T_IN
+                ? chain.writable().contiguous(done, bytes)
+                : chain.readable().contiguous(HEADER_BYTES + done, bytes);
+    }
+
     private boolean transferNow(Lease current, int bytes) throws ProtocolViolation {
         ByteBuffer scratch = context.scratch.clear().limit(bytes);
         MemorySegment copy = MemorySegment.ofBuffer(scratch);
+        MemorySegment direct = uncopied(current, bytes);
         try {
             if (type == T_OUT) {
                 if (context.writeThrough) {
                     return false;
                 }
+                if (direct != null) {
+                    // If a filter was inserted meanwhile, the write is repeated from a copy.
+                    return current.gate().writeNow(offset + done, direct.asByteBuffer()) && current.isPlainFile();
+                }
                 chain.readable().read(HEADER_BYTES + done, copy);
                 return current.gate().writeNow(offset + done, scratch);
             }
-            MemorySegment target = bytes >= UNCOPIED_BYTES_MIN && current.isPlainFile()
-                    ? chain.writable().contiguous(done, bytes)
-                    : null;
-            if (!current.gate().readNow(offset + done, target == null ? scratch : target.asByteBuffer())) {
+            if (!current.gate().readNow(offset + done, direct == null ? scratch : direct.asByteBuffer())) {
                 return false;
             }
-            if (target == null) {
+            if (direct == null) {
                 chain.writable().write(done, copy);
             } else {
-                chain.writable().markDirty(done, target);
+                chain.writable().markDirty(done, direct);
             }
             return true;
         } catch (BlockException e) {
@@ -259,11 +293,14 @@ final class BlockRequest {
         }
     }
 
-    /// Runs the step that [#advance] could not. Does not touch the guest's buffers.
+    /// Runs the step that [#advance] could not. Only the kernel touches the guest's buffers meanwhile.
     void runBlockingStep() {
         try {
             if (lease == null) {
                 Lease _ = context.disk.awaitLease();
+            } else if (parallelTarget != null) {
+                uncached = !lease.isPlainFile() || !lease.gate().readNow(offset + done, parallelTarget.asByteBuffer());
+                parallelTarget = uncached ? null : parallelTarget;
             } else {
                 execute(lease);
             }

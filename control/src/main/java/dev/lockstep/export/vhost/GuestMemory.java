@@ -1,5 +1,6 @@
 package dev.lockstep.export.vhost;
 
+import static java.lang.foreign.ValueLayout.JAVA_BYTE;
 import static java.lang.foreign.ValueLayout.JAVA_INT;
 
 import dev.lockstep.unix.Descriptor;
@@ -27,6 +28,7 @@ final class GuestMemory implements AutoCloseable {
 
     private final List<Region> regions = new ArrayList<>();
     private @Nullable SharedMemory log;
+    private boolean logSealed;
     private boolean logging;
 
     /// Maps the region that a message describes at its position.
@@ -96,6 +98,7 @@ final class GuestMemory implements AutoCloseable {
         SharedMemory next = SharedMemory.map(file, offset, bytes);
         closeLog();
         log = next;
+        logSealed = SharedMemory.isSealed(file);
     }
 
     void setLogging(boolean enabled) {
@@ -108,6 +111,9 @@ final class GuestMemory implements AutoCloseable {
     }
 
     /// Records a completed write to guest memory, if a migration is running.
+    ///
+    /// The log has other writers, so setting one bit takes an atomic update. That is safe only if the log cannot be
+    /// truncated, as with QEMU. In any other log, all eight bits of the byte are set.
     void markDirty(long address, long bytes) throws ProtocolViolation {
         if (!logging || log == null) {
             return;
@@ -118,8 +124,13 @@ final class GuestMemory implements AutoCloseable {
             throw new ProtocolViolation("address 0x%x is outside the dirty log".formatted(address));
         }
         for (long page = first; page <= last; page++) {
-            int _ = (int) LOG_WORD.getAndBitwiseOr(
-                    log.bytes(), page / Integer.SIZE * Integer.BYTES, 1 << (int) (page % Integer.SIZE));
+            if (logSealed) {
+                int _ = (int) LOG_WORD.getAndBitwiseOr(
+                        log.bytes(), page / Integer.SIZE * Integer.BYTES, 1 << (int) (page % Integer.SIZE));
+            } else {
+                VarHandle.releaseFence();
+                log.bytes().set(JAVA_BYTE, page / Byte.SIZE, (byte) -1);
+            }
         }
     }
 

@@ -182,7 +182,7 @@ final class QueueWorker {
     }
 
     private void advance(BlockRequest request) throws ProtocolViolation {
-        if (request.advance()) {
+        if (request.advance(blocked > 0 || ring.hasRequest())) {
             request.publish(ring);
             return;
         }

@@ -11,7 +11,8 @@ import java.nio.file.attribute.BasicFileAttributes;
 
 /// A part of a file that this process and the front end both map.
 ///
-/// If the front end truncates the file, an access throws [InternalError]. An access after [#close] kills the JVM.
+/// If the front end truncates the file, a load, a plain store or a copy throws [InternalError], but an atomic update
+/// kills the JVM. So does any access after [#close].
 ///
 /// @param mapping the whole file, because a file of huge pages can be mapped and unmapped only in whole pages
 /// @param bytes the part that is used
@@ -22,6 +23,8 @@ record SharedMemory(MemorySegment mapping, MemorySegment bytes) implements AutoC
     private static final int PROT_READ_WRITE = 3;
     private static final int MAP_SHARED = 1;
     private static final int MFD_CLOEXEC = 1;
+    private static final int F_GET_SEALS = 1034;
+    private static final int F_SEAL_SHRINK = 2;
 
     private static final Syscall MMAP = Syscall.ofLong("mmap");
     private static final Syscall MUNMAP = Syscall.ofInt("munmap");
@@ -39,6 +42,12 @@ record SharedMemory(MemorySegment mapping, MemorySegment bytes) implements AutoC
             long _ = Syscall.check(result, "cannot size shared memory");
             return file;
         }
+    }
+
+    /// Returns whether a file is sealed against truncation.
+    static boolean isSealed(Descriptor file) {
+        int seals = Libc.call("fcntl", file.number(), F_GET_SEALS);
+        return seals > 0 && (seals & F_SEAL_SHRINK) != 0;
     }
 
     /// Maps a range of a file. The descriptor may be closed afterwards.

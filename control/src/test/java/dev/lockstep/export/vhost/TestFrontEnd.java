@@ -357,6 +357,13 @@ public final class TestFrontEnd implements AutoCloseable {
             return memory.get(JAVA_INT, used + 4 + 8L * (consumed++ % RING_SIZE));
         }
 
+        /// Waits until the queue has failed.
+        void awaitFault() {
+            while (!error.awaitReadable(call)) {
+                Thread.onSpinWait();
+            }
+        }
+
         /// Runs a request, and returns its status.
         int run(Request request) {
             assertEquals(submit(request), awaitCompletion());

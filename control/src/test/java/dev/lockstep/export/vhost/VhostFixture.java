@@ -50,6 +50,10 @@ abstract class VhostFixture {
         final Semaphore release = new Semaphore(0);
         volatile boolean inline = true;
         volatile boolean holding;
+        volatile boolean plainFile = true;
+
+        /// Runs at the start of each non-blocking write.
+        volatile Runnable beforeWriteNow = () -> {};
 
         Disk() {
             super(new MemoryDevice(DISK_BYTES));
@@ -65,6 +69,7 @@ abstract class VhostFixture {
 
         @Override
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+            beforeWriteNow.run();
             if (inline) {
                 child.write(offset, source, WriteFlag.NONE);
             }
@@ -116,7 +121,7 @@ abstract class VhostFixture {
 
         @Override
         public boolean isPlainFile() {
-            return true;
+            return disk.plainFile;
         }
     }
 

@@ -26,12 +26,15 @@ import dev.lockstep.export.vhost.TestFrontEnd.Ring;
 import dev.lockstep.nbd.RequestStatistics.Operation;
 import dev.lockstep.unix.Descriptor;
 import java.io.IOException;
+import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.lang.management.ManagementFactory;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Random;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -43,6 +46,13 @@ final class VhostUserServerTest extends VhostFixture {
     private static final int DISCARD = 11;
     private static final int WRITE_ZEROES = 13;
     private static final int UNSUPP = 2;
+    private static final int LOG_BYTES = MEMORY_BYTES / 4096 / 8;
+
+    /// `MFD_CLOEXEC` and `MFD_ALLOW_SEALING`.
+    private static final int MFD_SEALABLE = 3;
+
+    private static final int F_ADD_SEALS = 1033;
+    private static final int F_SEAL_SHRINK = 2;
 
     private Ring connect() throws IOException {
         guest.connect(socket);
@@ -252,28 +262,102 @@ final class VhostUserServerTest extends VhostFixture {
         assertEquals(List.of(HELD_OFFSET, HELD_OFFSET), disk.writes);
     }
 
-    @ParameterizedTest
-    @ValueSource(booleans = {true, false})
-    void the_dirty_log_covers_the_data_the_status_and_the_used_ring(boolean inline) throws IOException {
-        disk.inline = inline;
-        Ring ring = connect();
-        int logBytes = MEMORY_BYTES / 4096 / 8;
-        try (Descriptor file = SharedMemory.createFile(logBytes);
-                SharedMemory log = SharedMemory.map(file, 0, logBytes)) {
-            guest.set(6, longs(logBytes, 0), file);
+    /// Starts a migration, and returns the file of its dirty log.
+    private Descriptor startLogging(boolean sealed) throws IOException {
+        try (Arena arena = Arena.ofConfined()) {
+            Descriptor file = new Descriptor(Libc.call("memfd_create", Libc.text(arena, "log"), MFD_SEALABLE));
+            assertEquals(0, Libc.call("ftruncate", file.number(), LOG_BYTES));
+            assertEquals(0, Libc.call("fcntl", file.number(), F_ADD_SEALS, sealed ? F_SEAL_SHRINK : 0));
+            guest.set(6, longs(LOG_BYTES, 0), file);
             guest.declined = 0;
             guest.setFeatures();
-            Request read = guest.request(IN, 0, 64 << 10);
-            assertEquals(OK, ring.run(read));
-            assertEquals(1, ring.stop());
+            return file;
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"true, true", "false, true", "true, false"})
+    void the_dirty_log_covers_the_data_the_status_and_the_used_ring(boolean inline, boolean sealed) throws IOException {
+        disk.inline = inline;
+        Ring ring = connect();
+        try (Descriptor file = startLogging(sealed);
+                SharedMemory log = SharedMemory.map(file, 0, LOG_BYTES)) {
+            List<Request> reads = List.of(guest.request(IN, 0, 512 << 10), guest.request(IN, 0, 64 << 10));
+            runTogether(ring, reads);
+            assertEquals(2, ring.stop());
             assertEquals(0, guest.rings.get(1).stop());
 
             BitSet expected = new BitSet();
-            expected.set((int) (read.address / 4096), (int) ((read.address + read.bytes - 1) / 4096) + 1);
-            expected.set((int) (read.status / 4096));
+            for (Request read : reads) {
+                expected.set((int) (read.address / 4096), (int) ((read.address + read.bytes - 1) / 4096) + 1);
+                expected.set((int) (read.status / 4096));
+            }
             guest.rings.forEach(each -> expected.set((int) (each.used / 4096)));
+            if (!sealed) {
+                IntStream.of(expected.stream().toArray()).forEach(page -> expected.set(page & -8, (page & -8) + 8));
+            }
             assertEquals(expected, BitSet.valueOf(log.bytes().toArray(JAVA_BYTE)));
         }
+    }
+
+    @Test
+    void a_truncated_dirty_log_stops_only_its_queues() throws IOException {
+        Ring ring = connect();
+        try (Descriptor file = startLogging(false)) {
+            assertEquals(0, Libc.call("ftruncate", file.number(), 0));
+            int _ = ring.submit(guest.request(IN, 0, 4096));
+            ring.kick.signal();
+            ring.awaitFault();
+        }
+        guest.reset();
+        guest.declined = TestFrontEnd.LOG_ALL;
+        guest.rings.forEach(Ring::clear);
+        guest.connect(socket);
+        assertEquals(OK, guest.write(0, 1));
+    }
+
+    /// Runs requests that are all in the ring when the queue starts.
+    private static void runTogether(Ring ring, List<Request> requests) throws IOException {
+        int _ = ring.stop();
+        requests.forEach(ring::submit);
+        ring.start();
+        requests.forEach(_ -> ring.awaitCompletion());
+        requests.forEach(request -> assertEquals(OK, request.status()));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void concurrent_large_reads_return_the_data(boolean cached) throws IOException {
+        Ring ring = connect();
+        byte[] data = new byte[(2 << 20) + 512];
+        Seeds.scrambled(Seeds.get()).nextBytes(data);
+        Request write = guest.request(OUT, 0, data.length);
+        write.data().copyFrom(MemorySegment.ofArray(data));
+        assertEquals(OK, ring.run(write));
+        disk.inline = cached;
+        List<Request> reads =
+                Stream.generate(() -> guest.request(IN, 0, data.length)).limit(4).toList();
+        runTogether(ring, reads);
+        reads.forEach(read -> assertArrayEquals(data, read.data().toArray(JAVA_BYTE)));
+    }
+
+    @Test
+    void a_write_is_copied_unless_the_disk_is_a_plain_file() throws IOException {
+        disk.plainFile = false;
+        Ring ring = connect();
+        Request write = guest.request(OUT, 0, 64 << 10);
+        write.data().fill((byte) 1);
+        disk.beforeWriteNow = () -> write.data().fill((byte) 2);
+        assertEquals(OK, ring.run(write));
+        assertEquals(1, guest.read(0));
+    }
+
+    @Test
+    void a_write_is_repeated_from_a_copy_if_a_filter_was_inserted_meanwhile() throws IOException {
+        Ring ring = connect();
+        disk.beforeWriteNow = () -> disk.plainFile = false;
+        assertEquals(OK, ring.run(guest.request(OUT, 0, 64 << 10)));
+        assertEquals(List.of(0L), disk.writes);
     }
 
     @Test
