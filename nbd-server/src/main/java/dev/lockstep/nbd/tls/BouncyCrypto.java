@@ -7,7 +7,10 @@ import java.security.PublicKey;
 import java.security.SecureRandom;
 import java.security.spec.AlgorithmParameterSpec;
 import org.bouncycastle.jcajce.util.DefaultJcaJceHelper;
+import org.bouncycastle.tls.NamedGroup;
 import org.bouncycastle.tls.crypto.Tls13Verifier;
+import org.bouncycastle.tls.crypto.TlsECConfig;
+import org.bouncycastle.tls.crypto.TlsECDomain;
 import org.bouncycastle.tls.crypto.TlsStreamSigner;
 import org.bouncycastle.tls.crypto.TlsStreamVerifier;
 import org.bouncycastle.tls.crypto.impl.TlsAEADCipherImpl;
@@ -26,6 +29,13 @@ final class BouncyCrypto extends JcaTlsCrypto {
     /// The JDK has a single name for all RSASSA-PSS signatures; the digest is a parameter.
     private static String jdkName(String algorithm) {
         return algorithm.endsWith("WITHRSAANDMGF1") ? "RSASSA-PSS" : algorithm;
+    }
+
+    @Override
+    public TlsECDomain createECDomain(TlsECConfig config) {
+        return config.getNamedGroup() == NamedGroup.x25519
+                ? () -> new X25519Agreement(this)
+                : super.createECDomain(config);
     }
 
     @Override
