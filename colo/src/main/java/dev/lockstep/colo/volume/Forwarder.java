@@ -137,7 +137,7 @@ public final class Forwarder implements AutoCloseable {
         private final Signal polled = new Signal();
         private volatile @Nullable QmpClient client;
 
-        /// A connection that was opened while there was no route, for the command that acquires the volume.
+        /// A second connection while this host has clients, so that acquiring the volume needs no handshake.
         private final AtomicReference<@Nullable QmpClient> spare = new AtomicReference<>();
 
         private volatile String condition = "has not answered yet";
@@ -157,11 +157,13 @@ public final class Forwarder implements AutoCloseable {
         }
 
         private void run() {
+            boolean idle = false;
             while (!closed) {
                 long seen = pollRequests.get();
                 long begin = System.nanoTime();
                 boolean awaits = needsRoute();
-                Optional<VolumeProtocol.Offer> offer = poll(awaits);
+                Optional<VolumeProtocol.Offer> offer = poll(awaits, idle);
+                idle = false;
                 route(offer, begin);
                 last = new Poll(begin, offer);
                 polled.signal();
@@ -169,23 +171,30 @@ public final class Forwarder implements AutoCloseable {
                     LockSupport.parkNanos(awaits ? begin + WAITING_NANOS - System.nanoTime() : 0);
                 } else if (client == null) {
                     LockSupport.parkNanos(volume.waiting() > 0 ? WAITING_NANOS : Timing.TICK_NANOS);
-                } else if (!wake.await(() -> pollRequests.get() != seen, Timing.TICK_NANOS)) {
-                    closeSpare();
+                } else {
+                    idle = !wake.await(() -> pollRequests.get() != seen, Timing.TICK_NANOS);
                 }
             }
             disconnect();
         }
 
         /// @param awaits whether the node delays its reply until it serves, for at most one tick
-        private Optional<VolumeProtocol.Offer> poll(boolean awaits) {
+        /// @param idle whether no request has waited for a tick, so that a handshake delays none
+        private Optional<VolumeProtocol.Offer> poll(boolean awaits, boolean idle) {
             try {
                 QmpClient connection = client;
                 if (connection == null) {
                     connection = connect();
                     client = connection;
                 }
-                if (awaits && !unsupported && volume.hasClients() && spare.get() == null) {
-                    spare.set(connect());
+                if (unsupported || !volume.hasClients()) {
+                    closeSpare();
+                } else if (idle && !awaits) {
+                    // The two connections take turns, so that a firewall drops neither for being idle.
+                    QmpClient next = connect();
+                    spare.set(connection);
+                    connection = next;
+                    client = next;
                 }
                 JsonNode reply = connection.execute(
                         VolumeProtocol.QUERY,

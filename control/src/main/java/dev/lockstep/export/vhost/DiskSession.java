@@ -34,7 +34,8 @@ public interface DiskSession extends AutoCloseable {
         /// @param unflushed whether any of the writes was not flushed
         boolean lacksWrites(byte[] history, boolean unflushed);
 
-        /// Returns whether only the kernel touches the buffer of a non-blocking request, so that it may be guest memory.
+        /// Returns whether only the kernel touches the buffer of a non-blocking request, so that it may be guest
+        /// memory.
         default boolean isPlainFile() {
             return false;
         }

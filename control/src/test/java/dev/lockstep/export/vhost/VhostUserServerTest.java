@@ -335,8 +335,9 @@ final class VhostUserServerTest extends VhostFixture {
         write.data().copyFrom(MemorySegment.ofArray(data));
         assertEquals(OK, ring.run(write));
         disk.inline = cached;
-        List<Request> reads =
-                Stream.generate(() -> guest.request(IN, 0, data.length)).limit(4).toList();
+        List<Request> reads = Stream.generate(() -> guest.request(IN, 0, data.length))
+                .limit(4)
+                .toList();
         runTogether(ring, reads);
         reads.forEach(read -> assertArrayEquals(data, read.data().toArray(JAVA_BYTE)));
     }

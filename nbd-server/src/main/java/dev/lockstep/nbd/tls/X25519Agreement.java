@@ -9,7 +9,8 @@ import org.bouncycastle.tls.crypto.TlsAgreement;
 import org.bouncycastle.tls.crypto.TlsCrypto;
 import org.bouncycastle.tls.crypto.TlsSecret;
 
-/// One X25519 key exchange with Bouncy Castle's arithmetic. The JDK's takes five times as long until C2 has compiled it,
+/// One X25519 key exchange with Bouncy Castle's arithmetic. The JDK's takes five times as long until C2 has compiled
+/// it,
 /// and a server with few connections never gets there.
 final class X25519Agreement implements TlsAgreement {
     /// The u-coordinate of the base point. Multiplying it like any other point avoids building a table.

@@ -17,7 +17,8 @@ final class X25519AgreementTest {
         TlsAgreement jdk = new JceX25519Domain(BouncyCrypto.SHARED).createECDH();
         ours.receivePeerValue(jdk.generateEphemeral());
         jdk.receivePeerValue(ours.generateEphemeral());
-        assertArrayEquals(jdk.calculateSecret().extract(), ours.calculateSecret().extract());
+        assertArrayEquals(
+                jdk.calculateSecret().extract(), ours.calculateSecret().extract());
     }
 
     @Test
