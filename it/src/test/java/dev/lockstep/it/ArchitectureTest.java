@@ -60,6 +60,7 @@ class ArchitectureTest {
                                 "repagent",
                                 "colo",
                                 "colo-junit",
+                                "cluster",
                                 "cli",
                                 "it")
                         .map(module -> ROOT.resolve(module).resolve(directory))
@@ -180,10 +181,10 @@ class ArchitectureTest {
     }
 
     @Test
-    void the_replication_state_machine_does_no_io() {
+    void the_replication_state_machine_and_the_planner_do_no_io() {
         noClasses()
                 .that()
-                .resideInAPackage("dev.lockstep.colo.machine..")
+                .resideInAnyPackage("dev.lockstep.colo.machine..", "dev.lockstep.cluster.plan..")
                 .should()
                 .dependOnClassesThat()
                 .resideInAnyPackage(

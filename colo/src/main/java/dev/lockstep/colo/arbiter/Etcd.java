@@ -6,7 +6,10 @@ import dev.lockstep.block.text.TextFile;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import dev.lockstep.qmp.Json;
+import java.io.BufferedInputStream;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.net.ConnectException;
 import java.net.InetAddress;
 import java.net.URI;
@@ -20,6 +23,8 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
+import java.util.SortedMap;
+import java.util.TreeMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
@@ -28,17 +33,20 @@ import java.util.concurrent.TimeoutException;
 /// A client for etcd's v3 API through its JSON gateway. Thread-safe.
 ///
 /// Every failure, including a malformed response, is an [IOException].
-final class Etcd implements AutoCloseable {
-    /// Limit for one request to one member, from connecting to the last byte of the response.
-    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(1);
-
-    private static final int RESPONSE_BYTES_MAX = 1 << 20;
+///
+/// @hidden
+public final class Etcd implements AutoCloseable {
+    private static final int RESPONSE_BYTES_MAX = 16 << 20;
+    private static final int PAGE_KEYS = 500;
     private static final int ERROR_CHARS_MAX = 200;
     private static final int OK = 200;
     private static final int FORBIDDEN = 403;
 
     private final List<Address> members;
     private final ArbiterOptions options;
+
+    /// Limit for one request to one member, from connecting to the last byte of the response.
+    private final Duration timeout;
 
     /// The authentication token; empty before the first login.
     private volatile String token = "";
@@ -56,14 +64,34 @@ final class Etcd implements AutoCloseable {
     /// @param status an empty object if this user may not read it
     record Observed(JsonNode response, JsonNode status) {}
 
+    /// The value of a key.
+    ///
+    /// @param revision the revision at which the key was last written
+    public record Entry(String value, long revision) {
+        static Entry parse(JsonNode keyValue) throws IOException {
+            return new Entry(
+                    decode(keyValue.path("value")),
+                    keyValue.path("mod_revision").asLong());
+        }
+    }
+
+    /// The keys with a prefix, at one revision.
+    public record Listing(long revision, SortedMap<String, Entry> entries) {}
+
     private interface MemberCall<T> {
         T call(Address member) throws IOException, InterruptedException;
+    }
+
+    /// Creates a client whose requests time out after 1 s on each member.
+    public Etcd(ArbiterOptions options) throws IOException {
+        this(options, Duration.ofSeconds(1));
     }
 
     /// Creates a client. It connects at the first request.
     ///
     /// @throws IOException if the certificates cannot be read, or cannot be valid for a member's name
-    Etcd(ArbiterOptions options) throws IOException {
+    public Etcd(ArbiterOptions options, Duration timeout) throws IOException {
+        this.timeout = timeout;
         this.options = options;
         this.members = options.members();
         for (Address member : members) {
@@ -78,7 +106,7 @@ final class Etcd implements AutoCloseable {
 
     private HttpClient newHttpClient() throws IOException {
         HttpClient.Builder builder =
-                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(REQUEST_TIMEOUT);
+                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(timeout);
         Path certificates = options.certificates();
         return certificates == null
                 ? builder.build()
@@ -87,8 +115,80 @@ final class Etcd implements AutoCloseable {
 
     /// Calls the method at `/v3/METHOD` on one member after the other until one succeeds. A member that
     /// failed to respond may still have executed the request.
-    JsonNode call(String method, ObjectNode request) throws IOException, InterruptedException {
+    public JsonNode call(String method, ObjectNode request) throws IOException, InterruptedException {
         return onAnyMember(member -> body(send(member, method, request)));
+    }
+
+    /// Reads all keys with a prefix, linearizably.
+    public Listing list(String prefix) throws IOException, InterruptedException {
+        SortedMap<String, Entry> entries = new TreeMap<>();
+        ObjectNode range = prefixRange(prefix).put("limit", PAGE_KEYS);
+        while (true) {
+            JsonNode page = call("kv/range", range);
+            if (!range.has("revision")) {
+                range.put("revision", revision(page));
+            }
+            int known = entries.size();
+            for (JsonNode entry : page.path("kvs")) {
+                String key = decode(entry.path("key"));
+                entries.put(key, Entry.parse(entry));
+                range.put("key", encode(key + '\0'));
+            }
+            if (!page.path("more").asBoolean() || entries.size() == known) {
+                return new Listing(range.path("revision").asLong(), entries);
+            }
+        }
+    }
+
+    /// Returns the range of all keys with a prefix that ends in an ASCII character.
+    public static ObjectNode prefixRange(String prefix) {
+        int last = prefix.length() - 1;
+        String end = prefix.substring(0, last) + (char) (prefix.charAt(last) + 1);
+        return Json.object().put("key", encode(prefix)).put("range_end", encode(end));
+    }
+
+    /// Returns the cluster's revision at the time of a response.
+    public static long revision(JsonNode response) throws IOException {
+        if (!response.path("header").has("revision")) {
+            throw new IOException("the response is not from an etcd v3 server");
+        }
+        return response.path("header").path("revision").asLong();
+    }
+
+    /// Watches a prefix on the member that responded last, and passes each result to `results`. Blocks until the
+    /// stream ends, which it reports as a failure, or until the thread is interrupted.
+    void watch(String prefix, long firstRevision, WatchResults results) throws IOException, InterruptedException {
+        ObjectNode request = Json.object();
+        request.set("create_request", prefixRange(prefix).put("start_revision", firstRevision));
+        HttpRequest watch = request(members.get(preferred), "watch", request, token)
+                // A member that has lost its leader then ends the stream.
+                .header("Grpc-Metadata-Hasleader", "true")
+                .build();
+        try (InputStream stream = new BufferedInputStream(
+                http.send(watch, BodyHandlers.ofInputStream()).body())) {
+            while (true) {
+                JsonNode result = Json.parse(readLine(stream)).path("result");
+                if (!result.isObject() || result.path("canceled").asBoolean()) {
+                    throw new IOException("etcd ended the watch");
+                }
+                results.accept(result);
+            }
+        }
+    }
+
+    interface WatchResults {
+        void accept(JsonNode result) throws InterruptedException;
+    }
+
+    private static String readLine(InputStream stream) throws IOException {
+        ByteArrayOutputStream line = new ByteArrayOutputStream();
+        for (int next = stream.read(); next != '\n'; next = stream.read()) {
+            if (next < 0 || line.size() == RESPONSE_BYTES_MAX) {
+                throw new IOException("the watch ended in the middle of a result");
+            }
+            line.write(next);
+        }
+        return line.toString(StandardCharsets.UTF_8);
     }
 
     /// Performs a linearizable range read and then fetches the status of the member that served it. That
@@ -96,9 +196,7 @@ final class Etcd implements AutoCloseable {
     Observed read(ObjectNode range) throws IOException, InterruptedException {
         return onAnyMember(member -> {
             JsonNode response = body(send(member, "kv/range", range));
-            if (!response.path("header").has("revision")) {
-                throw new IOException("the response is not from an etcd v3 server");
-            }
+            long _ = revision(response);
             return new Observed(response, status(member));
         });
     }
@@ -162,22 +260,25 @@ final class Etcd implements AutoCloseable {
         return post(member, method, request, fresh);
     }
 
-    private HttpResponse<String> post(Address member, String method, ObjectNode request, String authorization)
-            throws IOException, InterruptedException {
+    private HttpRequest.Builder request(Address member, String method, ObjectNode request, String authorization)
+            throws IOException {
         HttpRequest.Builder builder = HttpRequest.newBuilder(uri(member, method))
                 .POST(HttpRequest.BodyPublishers.ofString(Json.text(request)));
-        if (!authorization.isEmpty()) {
-            builder.header("Authorization", authorization);
-        }
+        return authorization.isEmpty() ? builder : builder.header("Authorization", authorization);
+    }
+
+    private HttpResponse<String> post(Address member, String method, ObjectNode request, String authorization)
+            throws IOException, InterruptedException {
+        HttpRequest.Builder builder = request(member, method, request, authorization);
         // HttpRequest's own time-out ends with the headers and does not cover the body.
         Future<HttpResponse<String>> response =
                 http.sendAsync(builder.build(), BodyHandlers.limiting(BodyHandlers.ofString(), RESPONSE_BYTES_MAX));
         try {
-            return response.get(REQUEST_TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
+            return response.get(timeout.toNanos(), TimeUnit.NANOSECONDS);
         } catch (ExecutionException e) {
             throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
         } catch (TimeoutException e) {
-            throw new IOException("no response within %d s".formatted(REQUEST_TIMEOUT.toSeconds()), e);
+            throw new IOException("no response within %d s".formatted(timeout.toSeconds()), e);
         } finally {
             response.cancel(true);
         }
@@ -215,12 +316,12 @@ final class Etcd implements AutoCloseable {
     }
 
     /// Encodes a key or a value for the gateway.
-    static String encode(String text) {
+    public static String encode(String text) {
         return Base64.getEncoder().encodeToString(text.getBytes(StandardCharsets.UTF_8));
     }
 
     /// Decodes a key or a value from the gateway.
-    static String decode(JsonNode base64) throws IOException {
+    public static String decode(JsonNode base64) throws IOException {
         try {
             return new String(Base64.getDecoder().decode(base64.asText()), StandardCharsets.UTF_8);
         } catch (IllegalArgumentException e) {

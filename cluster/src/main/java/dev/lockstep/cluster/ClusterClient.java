@@ -1,0 +1,201 @@
+package dev.lockstep.cluster;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// Runs the cluster's commands on the service of any host. Thread-safe.
+///
+/// A rejected command throws an [IOException] whose message is complete. A command that starts long work returns once
+/// the request is stored, and the cluster completes it even if the caller ends; [VolumeStatus#settled] shows its end.
+///
+/// @hidden
+public final class ClusterClient implements AutoCloseable {
+    /// Executes a QMP command.
+    @FunctionalInterface
+    public interface Transport {
+        JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException;
+    }
+
+    /// Writes the initial content of a volume.
+    @FunctionalInterface
+    public interface Importer {
+        /// Writes to the volume, which reads as zeroes, flushes it and disconnects.
+        void write(NbdUri export) throws IOException, InterruptedException;
+    }
+
+    /// A disk of a stopped pair.
+    ///
+    /// @param path the image, as an absolute path on that host
+    /// @param state its state file; null for the default one
+    public record PairDisk(
+            String host, String path, @Nullable String state) {}
+
+    /// The result of [#recover].
+    ///
+    /// @param restored false if etcd already had the newest catalog
+    public record Recovery(boolean restored, int hosts, int volumes) {}
+
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(10);
+    private static final Duration COMMAND_TIMEOUT = Duration.ofMinutes(3);
+
+    private final Transport transport;
+    private final Runnable closer;
+
+    /// Creates a client over a transport, which `closer` closes.
+    public ClusterClient(Transport transport, Runnable closer) {
+        this.transport = transport;
+        this.closer = closer;
+    }
+
+    /// Connects to a host's control socket or monitor.
+    public static ClusterClient connect(Address address, PairTls tls) throws IOException, InterruptedException {
+        QmpClient client =
+                QmpClient.connect(address, CONNECT_TIMEOUT, tls.client(address), new QmpClient.Listener() {});
+        return new ClusterClient(
+                (command, arguments) -> client.execute(command, arguments, COMMAND_TIMEOUT), client::close);
+    }
+
+    /// Runs any command of the service.
+    public JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        return transport.execute(command, arguments);
+    }
+
+    /// Returns the status of all hosts and volumes. It works without etcd.
+    public ClusterStatus status() throws IOException, InterruptedException {
+        return RecordJson.read(execute("cluster-status", Json.object()), ClusterStatus.class);
+    }
+
+    /// Returns the status of one volume. It works without etcd.
+    public VolumeStatus volume(String name) throws IOException, InterruptedException {
+        return volumeCommand("volume-status", named(name));
+    }
+
+    /// Creates an empty volume, and returns when it accepts writes.
+    ///
+    /// @param replicas 0 for the default: three, or two in a cluster of two hosts
+    public VolumeStatus create(String name, long sizeBytes, int replicas) throws IOException, InterruptedException {
+        return volumeCommand("volume-create", creation(name, sizeBytes, replicas));
+    }
+
+    /// Creates a volume with content. If the importer fails or this process ends first, the volume is deleted.
+    public VolumeStatus create(String name, long sizeBytes, int replicas, Importer importer)
+            throws IOException, InterruptedException {
+        VolumeStatus created = volumeCommand(
+                "volume-create", creation(name, sizeBytes, replicas).put("import", true));
+        ObjectNode end = named(name).put("id", created.id());
+        try {
+            importer.write(NbdUri.parse(created.export()));
+        } catch (IOException | InterruptedException | RuntimeException e) {
+            try {
+                JsonNode _ = execute("volume-end-import", end.put("keep", false));
+            } catch (IOException suppressed) {
+                e.addSuppressed(suppressed);
+            }
+            throw e;
+        }
+        JsonNode _ = execute("volume-end-import", end.put("keep", true));
+        return volume(name);
+    }
+
+    /// Makes the disks of a stopped pair the replicas of a new volume, without a copy. The images stay where they
+    /// are, and the cluster never deletes them.
+    public VolumeStatus adopt(String name, List<PairDisk> disks) throws IOException, InterruptedException {
+        ObjectNode arguments = named(name);
+        ArrayNode list = arguments.putArray("disks");
+        for (PairDisk disk : disks) {
+            ObjectNode entry = list.addObject().put("host", disk.host()).put("path", disk.path());
+            if (disk.state() != null) {
+                entry.put("state", disk.state());
+            }
+        }
+        return volumeCommand("volume-adopt", arguments);
+    }
+
+    /// Grows a volume, and returns when it has the new size.
+    public VolumeStatus resize(String name, long sizeBytes) throws IOException, InterruptedException {
+        return volumeCommand("volume-resize", named(name).put("size", sizeBytes));
+    }
+
+    /// Requests another number of replicas.
+    public VolumeStatus setReplicas(String name, int replicas) throws IOException, InterruptedException {
+        return volumeCommand("volume-set", named(name).put("replicas", replicas));
+    }
+
+    /// Requests that a replica moves.
+    ///
+    /// @param to null to let the cluster choose
+    public VolumeStatus move(String name, String from, @Nullable String to) throws IOException, InterruptedException {
+        ObjectNode arguments = named(name).put("from", from);
+        return volumeCommand("volume-move", to == null ? arguments : arguments.put("to", to));
+    }
+
+    /// Compares the replicas from an offset on, for about a second, and returns the result of `colo-verify`.
+    public JsonNode verify(String name, long offset, boolean repair) throws IOException, InterruptedException {
+        return execute("volume-verify", named(name).put("offset", offset).put("repair", repair));
+    }
+
+    /// Deletes a volume and its data. Rejected if it has clients or belongs to a guest.
+    public void delete(String name) throws IOException, InterruptedException {
+        JsonNode _ = execute("volume-delete", named(name));
+    }
+
+    /// Requests that a host gives up its primaries. The drain is complete when the host's status shows none.
+    ///
+    /// @param replicas whether its replicas move away too
+    /// @param force proceed even if a volume would lack redundancy without this host
+    public void drain(String host, boolean replicas, boolean force) throws IOException, InterruptedException {
+        JsonNode _ =
+                execute("cluster-drain", named(host).put("replicas", replicas).put("force", force));
+    }
+
+    /// Ends a drain.
+    public void resume(String host) throws IOException, InterruptedException {
+        JsonNode _ = execute("cluster-resume", named(host));
+    }
+
+    /// Removes a host. Unless forced, it is rejected while the host has replicas, which [#drain] moves away.
+    public void remove(String host, boolean force) throws IOException, InterruptedException {
+        JsonNode _ = execute("cluster-remove", named(host).put("force", force));
+    }
+
+    /// Sets how long a host may be away before its replicas are rebuilt.
+    public void setReplaceAfter(Duration delay) throws IOException, InterruptedException {
+        JsonNode _ = execute("cluster-set", Json.object().put("replace-after", delay.toSeconds()));
+    }
+
+    /// Rebuilds the catalog from the pools after etcd has lost data.
+    ///
+    /// @param force proceed even if some hosts do not respond
+    public Recovery recover(boolean force) throws IOException, InterruptedException {
+        return RecordJson.read(execute("cluster-recover", Json.object().put("force", force)), Recovery.class);
+    }
+
+    private VolumeStatus volumeCommand(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        return RecordJson.read(execute(command, arguments), VolumeStatus.class);
+    }
+
+    private static ObjectNode creation(String name, long sizeBytes, int replicas) {
+        ObjectNode arguments = named(name).put("size", sizeBytes);
+        return replicas == 0 ? arguments : arguments.put("replicas", replicas);
+    }
+
+    private static ObjectNode named(String name) {
+        return Json.object().put("name", name);
+    }
+
+    @Override
+    public void close() {
+        closer.run();
+    }
+}

@@ -1,0 +1,42 @@
+package dev.lockstep.cluster;
+
+import dev.lockstep.cluster.catalog.HostRecord;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// The status of a cluster, as one host sees it. [RecordJson#tree] gives its JSON form.
+///
+/// @param host the host that reports
+/// @param fault why nothing can be changed, such as an outage of etcd; null if there is no such fault
+/// @param planner the host that plans; null if there is none
+/// @param attention what an operator should look at, one message each; empty in a healthy cluster
+///
+/// @hidden
+public record ClusterStatus(
+        String id,
+        String host,
+        @Nullable String fault,
+        @Nullable String planner,
+        long replaceAfterSeconds,
+        List<HostStatus> hosts,
+        List<VolumeStatus> volumes,
+        List<String> attention) {
+    /// The status of a host that has not been removed.
+    ///
+    /// @param online whether its service responds
+    /// @param capacityBytes the configured limit, or else the size of the pool's file system; 0 if unknown
+    /// @param freeBytes the free space of the pool's file system; 0 if unknown
+    /// @param provisionedBytes the sum of its replicas' sizes
+    /// @param replicas how many volumes have it as a member, or are to
+    public record HostStatus(
+            String name,
+            String zone,
+            String monitor,
+            boolean online,
+            HostRecord.Mode mode,
+            long capacityBytes,
+            long freeBytes,
+            long provisionedBytes,
+            int replicas,
+            int primaries) {}
+}

@@ -1,0 +1,59 @@
+package dev.lockstep.cluster;
+
+import java.util.List;
+import java.util.Locale;
+import org.jspecify.annotations.Nullable;
+
+/// The status of a volume. [RecordJson#tree] gives its JSON form.
+///
+/// @param replicas the requested number of replicas
+/// @param inSync how many replicas are online and in sync
+/// @param primary null if there is none
+/// @param clients the connections on all hosts that respond
+/// @param guest the guest that uses it; null if there is none
+/// @param export its NBD URI on the host that reports
+/// @param settled whether it is healthy, and has the requested size and exactly the requested members
+/// @param notes what is wrong or in progress, one message each
+///
+/// @hidden
+public record VolumeStatus(
+        String name,
+        String id,
+        long sizeBytes,
+        int replicas,
+        int inSync,
+        Health health,
+        @Nullable String primary,
+        int clients,
+        @Nullable String guest,
+        String export,
+        boolean settled,
+        List<Replica> members,
+        List<String> notes) {
+    /// The state of a volume in one word.
+    public enum Health {
+        /// It is being created or imported.
+        CREATING,
+        /// The requested number of replicas is in sync.
+        HEALTHY,
+        /// It serves with fewer replicas, and a copy is running.
+        REBUILDING,
+        /// It serves with fewer replicas.
+        DEGRADED,
+        /// It has no primary, or too few replicas to accept writes.
+        UNAVAILABLE;
+
+        @Override
+        public String toString() {
+            return name().toLowerCase(Locale.ROOT);
+        }
+    }
+
+    /// One replica.
+    ///
+    /// @param state `in-sync`, `syncing`, `out-of-sync`, `failed` or `offline`
+    /// @param leaving whether it is deleted once the other replicas are in sync
+    /// @param copiedBytes the progress of its resync
+    /// @param totalBytes the extent of its resync; 0 if none is running
+    public record Replica(String host, String state, boolean leaving, long copiedBytes, long totalBytes) {}
+}

@@ -1,0 +1,152 @@
+package dev.lockstep.cluster.catalog;
+
+import java.io.IOException;
+import java.util.Collections;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.SortedMap;
+import java.util.TreeMap;
+import java.util.function.Function;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
+
+/// An immutable snapshot of the cluster's intent: its settings, hosts and volumes, and the keys of other packages.
+///
+/// @hidden
+public final class Catalog {
+    /// The catalog of an etcd without a cluster.
+    public static final Catalog EMPTY = new Catalog();
+
+    /// Every transaction rewrites this key with `VERSION NONCE`, and is guarded by its previous value.
+    static final String HEAD = "head";
+
+    static final String SETTINGS = "settings";
+    static final String HOSTS = "hosts/";
+    static final String VOLUMES = "volumes/";
+    static final String TOMBSTONES = "deleted/";
+    private static final Pattern HEAD_VALUE = Pattern.compile("([0-9]{1,18}) .*");
+
+    private final SortedMap<String, String> entries = new TreeMap<>();
+    private final SortedMap<String, HostRecord> hosts = new TreeMap<>();
+    private final SortedMap<String, VolumeRecord> volumes = new TreeMap<>();
+    private final SortedMap<String, VolumeRecord> tombstones = new TreeMap<>();
+    private final SortedMap<String, String> faults = new TreeMap<>();
+    private @Nullable ClusterSettings settings;
+
+    private Catalog() {}
+
+    /// Returns the catalog with these keys, as [#entries] returned them.
+    public static Catalog of(Map<String, String> entries) {
+        CatalogEdit edit = new CatalogEdit();
+        entries.forEach(edit::put);
+        return EMPTY.with(edit);
+    }
+
+    /// Returns the catalog after an edit. It parses only the keys that change.
+    public Catalog with(CatalogEdit edit) {
+        if (edit.changes().isEmpty()) {
+            return this;
+        }
+        Catalog next = new Catalog();
+        next.entries.putAll(entries);
+        next.hosts.putAll(hosts);
+        next.volumes.putAll(volumes);
+        next.tombstones.putAll(tombstones);
+        next.faults.putAll(faults);
+        next.settings = settings;
+        edit.changes().forEach(next::set);
+        return next;
+    }
+
+    private void set(String key, Optional<String> value) {
+        value.ifPresentOrElse(text -> entries.put(key, text), () -> entries.remove(key));
+        faults.remove(key);
+        try {
+            if (key.equals(SETTINGS)) {
+                settings = value.isEmpty() ? null : RecordJson.parse(value.get(), ClusterSettings.class);
+            }
+            index(hosts, HOSTS, key, HostRecord.class, HostRecord::name);
+            index(volumes, VOLUMES, key, VolumeRecord.class, VolumeRecord::name);
+            index(tombstones, TOMBSTONES, key, VolumeRecord.class, VolumeRecord::id);
+        } catch (IOException e) {
+            faults.put(key, String.valueOf(e.getMessage()));
+        }
+    }
+
+    /// Updates the records of one kind. An invalid value leaves the previous record in place.
+    private <T extends Record> void index(
+            Map<String, T> records, String prefix, String key, Class<T> type, Function<T, String> nameOf)
+            throws IOException {
+        if (!key.startsWith(prefix)) {
+            return;
+        }
+        String name = key.substring(prefix.length());
+        String value = entries.get(key);
+        if (value == null) {
+            records.remove(name);
+            return;
+        }
+        T parsed = RecordJson.parse(value, type);
+        if (!nameOf.apply(parsed).equals(name)) {
+            throw new IOException("it has the value of another key");
+        }
+        records.put(name, parsed);
+    }
+
+    /// Returns the number of transactions that have led to this catalog; 0 if there is no cluster.
+    public long version() {
+        return settings == null ? 0 : versionOf(entries.getOrDefault(HEAD, ""));
+    }
+
+    static long versionOf(String head) {
+        Matcher matcher = HEAD_VALUE.matcher(head);
+        return matcher.matches() ? Long.parseLong(matcher.group(1)) : 0;
+    }
+
+    /// Returns the cluster's ID; empty if there is no cluster.
+    public String clusterId() {
+        return settings == null ? "" : settings.id();
+    }
+
+    /// Returns the settings of a catalog whose [#version] is not 0.
+    public ClusterSettings settings() {
+        return Objects.requireNonNull(settings, "there is no cluster");
+    }
+
+    /// Returns the hosts by name, including removed ones.
+    public SortedMap<String, HostRecord> hosts() {
+        return Collections.unmodifiableSortedMap(hosts);
+    }
+
+    /// Returns the volumes by name.
+    public SortedMap<String, VolumeRecord> volumes() {
+        return Collections.unmodifiableSortedMap(volumes);
+    }
+
+    /// Returns the deleted volumes of which a host may still have a replica, by ID.
+    public SortedMap<String, VolumeRecord> tombstones() {
+        return Collections.unmodifiableSortedMap(tombstones);
+    }
+
+    /// Returns the keys whose values are invalid, each with the reason.
+    public SortedMap<String, String> faults() {
+        return Collections.unmodifiableSortedMap(faults);
+    }
+
+    /// Returns the value of a key, which is relative to the catalog.
+    public Optional<String> get(String key) {
+        return Optional.ofNullable(entries.get(key));
+    }
+
+    /// Returns the keys that begin with a prefix, in full, and their values.
+    public SortedMap<String, String> entries(String prefix) {
+        return Collections.unmodifiableSortedMap(entries.subMap(prefix, prefix + Character.MAX_VALUE));
+    }
+
+    /// Returns the guest that uses a volume.
+    public Optional<String> guestOf(String volume) {
+        return get("guest-volumes/" + volume);
+    }
+}

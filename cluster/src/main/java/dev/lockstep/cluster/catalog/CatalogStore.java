@@ -1,0 +1,365 @@
+package dev.lockstep.cluster.catalog;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.arbiter.Etcd;
+import dev.lockstep.colo.arbiter.EtcdMirror;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.locks.Condition;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Predicate;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Follows the cluster's keys in etcd, and changes the catalog. Thread-safe.
+///
+/// The view never goes back to an older catalog. If etcd has lost data, the view keeps the newer catalog and has a
+/// fault, and all changes are rejected until [#restore] is called.
+///
+/// @hidden
+public final class CatalogStore implements AutoCloseable {
+    /// Decides on a change. It may be called several times, each time with a newer view, and must not block.
+    @FunctionalInterface
+    public interface Change {
+        /// Returns the edit, which may be empty.
+        ///
+        /// @throws IOException to reject the change
+        CatalogEdit decide(ClusterView view) throws IOException;
+    }
+
+    /// The most keys in one edit. By default etcd allows 128 operations in a transaction.
+    public static final int EDIT_KEYS_MAX = 100;
+
+    private static final String ROOT = "lockstep/";
+    private static final String CATALOG = ROOT + "cluster/catalog/";
+    static final String ONLINE = ROOT + "cluster/online/";
+
+    /// The last head that each host has written, which shows the outcome of a transaction whose reply was lost.
+    private static final String RECEIPTS = ROOT + "cluster/receipts/";
+
+    private static final Pattern MEMBERSHIP = Pattern.compile(ROOT + "([^/]+)/members");
+    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(3);
+    private static final Duration WATCH_TIMEOUT = Duration.ofSeconds(10);
+    private static final Duration UPDATE_TIMEOUT = Duration.ofSeconds(30);
+    private static final String CONNECTING = "etcd has not responded yet";
+
+    private final Etcd etcd;
+    private final String host;
+    private final EtcdMirror mirror;
+    private final List<Runnable> listeners = new CopyOnWriteArrayList<>();
+
+    /// Admits one transaction at a time, because a host has one receipt.
+    private final Semaphore writing = new Semaphore(1, true);
+
+    private final ReentrantLock lock = new ReentrantLock();
+    private final Condition changed = lock.newCondition();
+    private volatile ClusterView view;
+
+    /// The catalog as etcd has it.
+    private volatile Catalog stored = Catalog.EMPTY;
+
+    /// Why etcd cannot be reached; null if it can.
+    private volatile @Nullable String outage = CONNECTING;
+
+    /// Starts to follow etcd, without waiting for it.
+    ///
+    /// @param known the catalog that the host has saved, or [Catalog#EMPTY]
+    public CatalogStore(ArbiterOptions options, String host, Catalog known) throws IOException {
+        this.host = host;
+        etcd = new Etcd(options, REQUEST_TIMEOUT);
+        view = new ClusterView(known, Map.of(), Map.of(), CONNECTING);
+        mirror = new EtcdMirror(etcd, ROOT, new Follower());
+    }
+
+    private final class Follower implements EtcdMirror.Listener {
+        private final Map<String, Presence> online = new HashMap<>();
+        private final Map<String, String> memberships = new HashMap<>();
+
+        @Override
+        public void changed(Map<String, Optional<Etcd.Entry>> changes) {
+            CatalogEdit edit = new CatalogEdit();
+            changes.forEach((key, entry) -> apply(key, entry.map(Etcd.Entry::value), edit));
+            stored = stored.with(edit);
+            outage = null;
+            publish();
+        }
+
+        private void apply(String key, Optional<String> value, CatalogEdit edit) {
+            Matcher membership = MEMBERSHIP.matcher(key);
+            if (key.startsWith(CATALOG)) {
+                String name = key.substring(CATALOG.length());
+                value.ifPresentOrElse(text -> edit.put(name, text), () -> edit.delete(name));
+            } else if (key.startsWith(ONLINE)) {
+                online.compute(
+                        key.substring(ONLINE.length()),
+                        (_, _) -> value.map(CatalogStore::presence).orElse(null));
+            } else if (membership.matches()) {
+                memberships.compute(membership.group(1), (_, _) -> value.orElse(null));
+            }
+        }
+
+        @Override
+        public void unavailable(String reason) {
+            String next = "etcd is unavailable (%s)".formatted(reason);
+            if (!next.equals(outage)) {
+                outage = next;
+                publish();
+            }
+        }
+
+        private void publish() {
+            Catalog known = view.catalog();
+            Catalog catalog = outage == null && follows(stored, known) ? stored : known;
+            lock.lock();
+            try {
+                view = new ClusterView(catalog, Map.copyOf(online), Map.copyOf(memberships), fault(catalog));
+                changed.signalAll();
+            } finally {
+                lock.unlock();
+            }
+            listeners.forEach(Runnable::run);
+        }
+
+        private @Nullable String fault(Catalog catalog) {
+            if (outage != null) {
+                return outage;
+            }
+            if (!follows(stored, catalog)
+                    && stored.version() > 0
+                    && !stored.clusterId().equals(catalog.clusterId())) {
+                return "etcd holds another cluster (%s) than this host belongs to (%s); check its address"
+                        .formatted(stored.clusterId(), catalog.clusterId());
+            }
+            long newest =
+                    online.values().stream().mapToLong(Presence::newerCatalog).reduce(catalog.version(), Math::max);
+            if (newest > stored.version()) {
+                return "etcd has lost data (its catalog has version %d, and a host has %d); run `lockstep cluster recover`"
+                        .formatted(stored.version(), newest);
+            }
+            return newest == 0 ? "etcd holds no cluster; run `lockstep cluster init`" : null;
+        }
+    }
+
+    private static boolean follows(Catalog next, Catalog known) {
+        return known.version() == 0
+                || (next.clusterId().equals(known.clusterId()) && next.version() >= known.version());
+    }
+
+    private static Presence presence(String text) {
+        try {
+            return RecordJson.parse(text, Presence.class);
+        } catch (IOException e) {
+            return new Presence(0, "its report in etcd is invalid: " + e.getMessage(), Set.of(), 0);
+        }
+    }
+
+    /// Returns the latest view, without I/O.
+    public ClusterView view() {
+        return view;
+    }
+
+    /// Returns the catalog as etcd had it when it was last available.
+    public Catalog stored() {
+        return stored;
+    }
+
+    /// Whether etcd is reachable, whatever it holds.
+    public boolean isConnected() {
+        return outage == null;
+    }
+
+    /// Adds a listener that runs after each change of the view, and must not block.
+    public void onChange(Runnable listener) {
+        listeners.add(listener);
+    }
+
+    /// Waits until the view satisfies a condition, and returns whether it does.
+    public boolean await(Predicate<ClusterView> condition, Duration timeout) throws InterruptedException {
+        lock.lock();
+        try {
+            long leftNanos = timeout.toNanos();
+            while (!condition.test(view)) {
+                if (leftNanos <= 0) {
+                    return false;
+                }
+                leftNanos = changed.awaitNanos(leftNanos);
+            }
+            return true;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Returns a view that has every change of the catalog that was complete before the call. It may have a fault.
+    ///
+    /// @throws IOException if etcd is unavailable
+    public ClusterView refresh() throws IOException, InterruptedException {
+        String head;
+        try {
+            head = value(etcd.call("kv/range", key(CATALOG + Catalog.HEAD)));
+        } catch (IOException e) {
+            throw new IOException("etcd is unavailable (%s)".formatted(e.getMessage()), e);
+        }
+        long version = Catalog.versionOf(head);
+        boolean arrived = await(
+                _ -> outage == null
+                        && (head.isEmpty() ? head(stored).isEmpty() : Catalog.versionOf(head(stored)) >= version),
+                WATCH_TIMEOUT);
+        if (!arrived) {
+            throw new IOException(Objects.requireNonNullElse(outage, "etcd does not deliver its changes"));
+        }
+        return view;
+    }
+
+    /// Applies a change to the newest catalog, and returns a view that has it.
+    ///
+    /// @throws IOException if the change is rejected, or the view is not current. If etcd fails in the middle, the
+    ///     message states that the outcome is unknown
+    public ClusterView update(Change change) throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + UPDATE_TIMEOUT.toNanos();
+        writing.acquire();
+        try {
+            do {
+                ClusterView base = refresh();
+                if (base.fault() != null) {
+                    throw new IOException(base.fault());
+                }
+                CatalogEdit edit = change.decide(base);
+                if (edit.changes().isEmpty()) {
+                    return base;
+                }
+                if (commit(base.catalog(), edit, base.catalog().version() + 1)) {
+                    return view;
+                }
+            } while (System.nanoTime() - deadline < 0);
+        } finally {
+            writing.release();
+        }
+        throw new IOException("other hosts keep changing the catalog; try again");
+    }
+
+    /// Stores the first catalog of a cluster. Returns false if etcd has one already.
+    public boolean create(CatalogEdit edit) throws IOException, InterruptedException {
+        return commit(Catalog.EMPTY, edit, 1);
+    }
+
+    /// Replaces the catalog in etcd with a newer one. An interrupted call can be repeated, because the version is
+    /// raised only by the last transaction.
+    public void restore(Catalog newest) throws IOException, InterruptedException {
+        writing.acquire();
+        try {
+            while (true) {
+                ClusterView _ = refresh();
+                Catalog base = stored;
+                if (base.version() >= newest.version() && base.clusterId().equals(newest.clusterId())) {
+                    return;
+                }
+                CatalogEdit edit = difference(base, newest);
+                boolean last = edit.changes().size() < EDIT_KEYS_MAX;
+                // Version 0 makes every host keep its own catalog in the meantime.
+                boolean _ = commit(base, edit, last ? newest.version() + 1 : 0);
+            }
+        } finally {
+            writing.release();
+        }
+    }
+
+    /// Returns up to [#EDIT_KEYS_MAX] of the changes that turn one catalog into another.
+    private static CatalogEdit difference(Catalog from, Catalog to) {
+        CatalogEdit edit = new CatalogEdit();
+        Stream.concat(from.entries("").keySet().stream(), to.entries("").keySet().stream())
+                .distinct()
+                .filter(key -> !key.equals(Catalog.HEAD) && !from.get(key).equals(to.get(key)))
+                .limit(EDIT_KEYS_MAX)
+                .forEach(key -> to.get(key).ifPresentOrElse(value -> edit.put(key, value), () -> edit.delete(key)));
+        return edit;
+    }
+
+    /// Deletes the keys of a deleted volume's nodes.
+    public void deleteMembership(String membershipId) throws IOException, InterruptedException {
+        Names.checkLabel("membership ID", membershipId);
+        JsonNode _ = etcd.call("kv/deleterange", Etcd.prefixRange(ROOT + membershipId + "/"));
+    }
+
+    /// Stores an edit unless the catalog has changed since `base`. Returns whether it did, once the view has moved on.
+    private boolean commit(Catalog base, CatalogEdit edit, long version) throws IOException, InterruptedException {
+        String previous = head(base);
+        String head = version + " " + Names.randomId();
+        ObjectNode transaction = Json.object();
+        ObjectNode guard = key(CATALOG + Catalog.HEAD);
+        transaction
+                .putArray("compare")
+                .add(
+                        previous.isEmpty()
+                                ? guard.put("target", "VERSION").put("version", 0)
+                                : guard.put("target", "VALUE").put("value", Etcd.encode(previous)));
+        ArrayNode operations = transaction.putArray("success");
+        edit.changes().forEach((key, value) -> operations.add(operation(CATALOG + key, value)));
+        operations.add(operation(CATALOG + Catalog.HEAD, Optional.of(head)));
+        operations.add(operation(RECEIPTS + host, Optional.of(head)));
+        transaction.putArray("failure").addObject().set("requestRange", key(RECEIPTS + host));
+        JsonNode response = send(transaction);
+        boolean _ = await(_ -> !head(stored).equals(previous), WATCH_TIMEOUT);
+        return response.path("succeeded").asBoolean()
+                || value(response.path("responses").path(0).path("response_range"))
+                        .equals(head);
+    }
+
+    private JsonNode send(ObjectNode transaction) throws IOException, InterruptedException {
+        try {
+            return etcd.call("kv/txn", transaction);
+        } catch (IOException _) {
+            // The guard lets only one of the two attempts take effect.
+            try {
+                return etcd.call("kv/txn", transaction);
+            } catch (IOException e) {
+                throw new IOException(
+                        "etcd failed, and may or may not have stored the change (%s); check `lockstep cluster status`"
+                                .formatted(e.getMessage()),
+                        e);
+            }
+        }
+    }
+
+    private static ObjectNode operation(String key, Optional<String> value) {
+        return value.isPresent()
+                ? Json.object().set("requestPut", key(key).put("value", Etcd.encode(value.get())))
+                : Json.object().set("requestDeleteRange", key(key));
+    }
+
+    static ObjectNode key(String key) {
+        return Json.object().put("key", Etcd.encode(key));
+    }
+
+    private static String value(JsonNode range) throws IOException {
+        return Etcd.decode(range.path("kvs").path(0).path("value"));
+    }
+
+    private static String head(Catalog catalog) {
+        return catalog.get(Catalog.HEAD).orElse("");
+    }
+
+    Etcd etcd() {
+        return etcd;
+    }
+
+    @Override
+    public void close() {
+        mirror.close();
+        etcd.close();
+    }
+}

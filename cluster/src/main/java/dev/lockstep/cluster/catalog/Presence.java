@@ -1,0 +1,18 @@
+package dev.lockstep.cluster.catalog;
+
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/// What a running host publishes under its lease. It is rewritten only after a significant change.
+///
+/// @param freeBytes the free space of its pool, to within about 10 %
+/// @param poolFault why its pool cannot be used; null if it can
+/// @param failedVolumes the IDs of the volumes whose replica has not been running for `replace-after`
+/// @param newerCatalog the version of the catalog in its pool if etcd has an older one; otherwise 0
+///
+/// @hidden
+public record Presence(long freeBytes, @Nullable String poolFault, Set<String> failedVolumes, long newerCatalog) {
+    public Presence {
+        failedVolumes = Set.copyOf(failedVolumes);
+    }
+}

@@ -1,0 +1,56 @@
+package dev.lockstep.cluster.catalog;
+
+import com.fasterxml.jackson.core.JsonProcessingException;
+import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.MapperFeature;
+import com.fasterxml.jackson.databind.SerializationFeature;
+import com.fasterxml.jackson.databind.json.JsonMapper;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+
+/// Converts records to JSON and back. Unknown members are ignored, so that hosts can be upgraded one by one.
+///
+/// @hidden
+public final class RecordJson {
+    private static final JsonMapper MAPPER = JsonMapper.builder()
+            .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
+            .disable(MapperFeature.AUTO_DETECT_IS_GETTERS)
+            .enable(SerializationFeature.WRITE_ENUMS_USING_TO_STRING)
+            .enable(DeserializationFeature.READ_ENUMS_USING_TO_STRING)
+            .build();
+
+    private RecordJson() {}
+
+    /// Converts a record to an object.
+    public static ObjectNode tree(Record value) {
+        return MAPPER.valueToTree(value);
+    }
+
+    /// Converts a record to one line of text.
+    public static String text(Record value) {
+        return Json.text(tree(value));
+    }
+
+    /// Converts an object to a record.
+    ///
+    /// @throws IOException if it does not describe a valid record of that type
+    public static <T extends Record> T read(JsonNode json, Class<T> type) throws IOException {
+        if (!json.isObject()) {
+            throw new IOException("it is not a JSON object");
+        }
+        try {
+            return MAPPER.treeToValue(json, type);
+        } catch (JsonProcessingException e) {
+            throw new IOException(e.getOriginalMessage(), e);
+        }
+    }
+
+    /// Parses text as a record.
+    ///
+    /// @throws IOException if it does not describe a valid record of that type
+    public static <T extends Record> T parse(String text, Class<T> type) throws IOException {
+        return read(Json.parse(text), type);
+    }
+}

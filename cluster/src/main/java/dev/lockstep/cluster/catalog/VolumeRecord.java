@@ -1,0 +1,105 @@
+package dev.lockstep.cluster.catalog;
+
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/// What a volume should be. Its membership record, which only its nodes change, holds what it is.
+///
+/// @param id random; it distinguishes the volume from an earlier one with the same name
+/// @param replicas the requested number of replicas
+/// @param hosts the hosts that should have a replica. The first is the first primary
+/// @param surplus other hosts that may still have a replica. Each removes itself after it has deleted its replica
+/// @param origin how the volume is being created; null once it is complete
+/// @param membershipId the ID of its membership record; null until the first primary has been promoted
+///
+/// @hidden
+public record VolumeRecord(
+        String name,
+        String id,
+        long sizeBytes,
+        int replicas,
+        List<String> hosts,
+        Set<String> surplus,
+        @Nullable Origin origin,
+        @Nullable String membershipId) {
+    public static final int REPLICAS_MAX = 5;
+    private static final int SECTOR_BYTES = 512;
+
+    /// The command that is creating a volume. If it ends early, the volume is deleted.
+    ///
+    /// @param host the host that runs the command
+    /// @param images the existing image of each host, if the volume adopts a pair
+    public record Origin(String host, Map<String, Image> images) {
+        public Origin {
+            Objects.requireNonNull(host);
+            images = Map.copyOf(images);
+        }
+    }
+
+    /// An image outside the pool.
+    ///
+    /// @param format `raw` or `qcow2`
+    public record Image(String path, String format) {
+        public Image {
+            if (!path.startsWith("/") || !Set.of("raw", "qcow2").contains(format)) {
+                throw new IllegalArgumentException("the image %s needs an absolute path, and the format raw or qcow2"
+                        .formatted(Names.quote(path)));
+            }
+        }
+    }
+
+    public VolumeRecord {
+        Names.checkVolume(name);
+        Names.checkLabel("volume ID", id);
+        if (sizeBytes <= 0 || sizeBytes % SECTOR_BYTES != 0) {
+            throw new IllegalArgumentException(
+                    "the size of a volume must be a positive multiple of 512 bytes, not %d".formatted(sizeBytes));
+        }
+        if (replicas < 1 || replicas > REPLICAS_MAX) {
+            throw new IllegalArgumentException(
+                    "--replicas must be between 1 and %d, not %d".formatted(REPLICAS_MAX, replicas));
+        }
+        hosts = List.copyOf(hosts);
+        surplus = Set.copyOf(surplus);
+    }
+
+    /// Whether a host has a replica, or may have one.
+    public boolean involves(String host) {
+        return hosts.contains(host) || surplus.contains(host);
+    }
+
+    /// Returns the volume with other hosts. Those that it leaves become surplus.
+    public VolumeRecord withHosts(List<String> next) {
+        Set<String> left = new HashSet<>(surplus);
+        left.addAll(hosts);
+        next.forEach(left::remove);
+        return new VolumeRecord(name, id, sizeBytes, replicas, next, left, origin, membershipId);
+    }
+
+    public VolumeRecord withoutSurplus(String host) {
+        Set<String> left = new HashSet<>(surplus);
+        left.remove(host);
+        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, left, origin, membershipId);
+    }
+
+    public VolumeRecord withSize(long bytes) {
+        return new VolumeRecord(name, id, bytes, replicas, hosts, surplus, origin, membershipId);
+    }
+
+    public VolumeRecord withReplicas(int count) {
+        return new VolumeRecord(name, id, sizeBytes, count, hosts, surplus, origin, membershipId);
+    }
+
+    public VolumeRecord withMembershipId(String next) {
+        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, surplus, origin, next);
+    }
+
+    /// Returns the volume at the end of its creation.
+    public VolumeRecord completed() {
+        return new VolumeRecord(name, id, sizeBytes, replicas, hosts, surplus, null, membershipId);
+    }
+}

@@ -1,0 +1,159 @@
+package dev.lockstep.colo.arbiter;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ArrayBlockingQueue;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.TimeUnit;
+
+/// Follows the keys with a prefix in etcd: it lists them, watches them, and lists them again after any failure.
+///
+/// A watch on a member that is cut off stays silent, so the mirror also asks etcd for its revision every 2 s.
+///
+/// @hidden
+public final class EtcdMirror implements AutoCloseable {
+    /// Receives the changes in order, on the mirror's thread. It must not block.
+    public interface Listener {
+        /// Reports keys that were written, or deleted if the entry is empty. After each listing it is called even
+        /// without changes. If etcd was restored, an entry can be older than the one that it replaces.
+        void changed(Map<String, Optional<Etcd.Entry>> changes);
+
+        /// Reports that the keys may be out of date until the next call of [#changed].
+        default void unavailable(String reason) {}
+    }
+
+    private static final Duration PROBE_INTERVAL = Duration.ofSeconds(2);
+    private static final Duration RETRY_DELAY = Duration.ofMillis(250);
+    private static final int QUEUED_RESULTS_MAX = 64;
+
+    private final Etcd etcd;
+    private final String prefix;
+    private final Listener listener;
+    private final Thread thread;
+    private volatile boolean closed;
+
+    /// Used only by [#thread].
+    private final Map<String, Etcd.Entry> entries = new HashMap<>();
+
+    /// The revision up to which [#entries] is complete. Used only by [#thread].
+    private long revision;
+
+    /// Starts to follow a prefix. The caller closes `etcd` after the mirror.
+    public EtcdMirror(Etcd etcd, String prefix, Listener listener) {
+        this.etcd = etcd;
+        this.prefix = prefix;
+        this.listener = listener;
+        thread = Thread.ofVirtual().name("etcd-mirror").unstarted(this::run);
+        thread.start();
+    }
+
+    private void run() {
+        try {
+            while (!closed) {
+                try {
+                    list();
+                    follow();
+                } catch (IOException e) {
+                    listener.unavailable(String.valueOf(e.getMessage()));
+                }
+                Thread.sleep(RETRY_DELAY);
+            }
+        } catch (InterruptedException _) {
+            // The mirror was closed.
+        }
+    }
+
+    private void list() throws IOException, InterruptedException {
+        Etcd.Listing listing = etcd.list(prefix);
+        Map<String, Optional<Etcd.Entry>> changes = new HashMap<>();
+        entries.keySet().forEach(key -> changes.put(key, Optional.empty()));
+        listing.entries().forEach((key, entry) -> changes.put(key, Optional.of(entry)));
+        changes.entrySet()
+                .removeIf(change -> change.getValue().equals(Optional.ofNullable(entries.get(change.getKey()))));
+        revision = listing.revision();
+        publish(changes);
+    }
+
+    /// Applies the results of a watch. Returns when it has ended or fallen behind.
+    private void follow() throws IOException, InterruptedException {
+        BlockingQueue<Optional<JsonNode>> results = new ArrayBlockingQueue<>(QUEUED_RESULTS_MAX);
+        long first = revision + 1;
+        Thread reader = Thread.ofVirtual().name("etcd-watch").start(() -> read(first, results));
+        try {
+            while (true) {
+                Optional<JsonNode> result = results.poll(PROBE_INTERVAL.toNanos(), TimeUnit.NANOSECONDS);
+                if (result == null) {
+                    if (!isCurrent() && results.isEmpty()) {
+                        return;
+                    }
+                } else if (result.isPresent()) {
+                    apply(result.get());
+                } else {
+                    return;
+                }
+            }
+        } finally {
+            reader.interrupt();
+        }
+    }
+
+    private void read(long firstRevision, BlockingQueue<Optional<JsonNode>> results) {
+        try {
+            try {
+                etcd.watch(prefix, firstRevision, result -> results.put(Optional.of(result)));
+            } catch (IOException _) {
+                // The next listing reports the cause, if it lasts.
+                boolean _ = results.offer(Optional.empty(), PROBE_INTERVAL.toNanos(), TimeUnit.NANOSECONDS);
+            }
+        } catch (InterruptedException _) {
+            // The mirror has abandoned this watch.
+        }
+    }
+
+    private void apply(JsonNode result) throws IOException {
+        Map<String, Optional<Etcd.Entry>> changes = new HashMap<>();
+        for (JsonNode event : result.path("events")) {
+            Etcd.Entry entry = Etcd.Entry.parse(event.path("kv"));
+            boolean deleted = event.path("type").asText().equals("DELETE");
+            changes.put(Etcd.decode(event.path("kv").path("key")), deleted ? Optional.empty() : Optional.of(entry));
+            revision = Math.max(revision, entry.revision());
+        }
+        if (!changes.isEmpty()) {
+            publish(changes);
+        }
+    }
+
+    private void publish(Map<String, Optional<Etcd.Entry>> changes) {
+        changes.forEach((key, entry) -> entry.ifPresentOrElse(it -> entries.put(key, it), () -> entries.remove(key)));
+        listener.changed(changes);
+    }
+
+    /// Whether etcd has no change that the watch has yet to deliver.
+    private boolean isCurrent() throws IOException, InterruptedException {
+        long now = Etcd.revision(etcd.call("kv/range", Json.object().put("key", Etcd.encode(prefix))));
+        if (now <= revision) {
+            return now == revision;
+        }
+        // The newer revisions may be those of other keys.
+        JsonNode newer = etcd.call(
+                "kv/range",
+                Etcd.prefixRange(prefix).put("min_mod_revision", revision + 1).put("keys_only", true));
+        if (!newer.path("kvs").isEmpty() || newer.path("count").asLong() != entries.size()) {
+            return false;
+        }
+        revision = now;
+        return true;
+    }
+
+    /// Stops following. A call of the listener may still be in progress.
+    @Override
+    public void close() {
+        closed = true;
+        thread.interrupt();
+    }
+}
