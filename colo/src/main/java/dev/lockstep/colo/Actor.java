@@ -344,6 +344,8 @@ public final class Actor implements AutoCloseable {
                 storer.execute(() -> run(next.ticket(), FailureSource.STATE_FILE, () -> store(next), null));
             case Action.AskArbiter(long ticket, Claim claim) ->
                 Objects.requireNonNull(arbitration).ask(ticket, claim);
+            case Action.ReplaceMembership change ->
+                Objects.requireNonNull(arbitration).replace(change);
             case Action.Answer(long request, Optional<String> refusal) -> answers.put(request, refusal);
             case Action.Reply reply -> replies.put(reply.call(), reply);
             case Action.Refuse refuse -> replies.put(refuse.call(), refuse);

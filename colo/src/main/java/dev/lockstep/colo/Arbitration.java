@@ -4,12 +4,16 @@ import dev.lockstep.colo.arbiter.Arbiter;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.arbiter.Fence;
+import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
 import java.io.IOException;
+import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
@@ -91,13 +95,38 @@ final class Arbitration implements AutoCloseable {
         }
     }
 
+    /// Submits a change of the membership record in the background, and posts the outcome.
+    void replace(Action.ReplaceMembership change) {
+        Thread.ofVirtual().name("colo-record-" + change.ticket()).start(() -> {
+            try {
+                actor.post(new Event.MembershipReplaced(change.ticket(), fenceAndReplace(change)));
+            } catch (IOException | InterruptedException | RuntimeException e) {
+                actor.post(new Event.Failed(change.ticket(), FailureSource.ARBITER, reason(e)));
+            }
+        });
+    }
+
+    private Optional<Membership> fenceAndReplace(Action.ReplaceMembership change)
+            throws IOException, InterruptedException {
+        if (fence != null && change.fences().isPresent() && fence.isNeeded()) {
+            // The primary may have continued without this node, or another member may have been promoted.
+            Optional<Membership> stored = arbiter.membership(change.history().pair());
+            if (!stored.equals(change.expected())) {
+                return stored;
+            }
+            fence.run(Map.of("LOCKSTEP_MEMBER", change.fences().get()));
+        }
+        return arbiter.replace(change.history(), change.expected(), change.next());
+    }
+
     private void keepLease() {
         while (!closed) {
             ReplicaState node = actor.node();
             try {
                 lastError = poll(node);
             } catch (IOException | RuntimeException e) {
-                lastError = reason(e) + CONSEQUENCE;
+                lastError = reason(e)
+                        + (node.hasMembers() ? "; meanwhile the loss of a member makes writes wait" : CONSEQUENCE);
             } catch (InterruptedException _) {
                 return;
             }
@@ -108,12 +137,18 @@ final class Arbitration implements AutoCloseable {
 
     /// Returns a warning for the operator, or null.
     private @Nullable String poll(ReplicaState node) throws IOException, InterruptedException {
-        boolean inSync = node.state() == State.RUNNING && node.isConnected();
+        boolean inSync = node.state() == State.RUNNING && node.isConnected() && !node.hasMembers();
         if (inSync) {
             arbiter.peerInSync(node.heardNanos().orElseThrow());
         }
+        if (node.record().isPresent() && node.name().isPresent()) {
+            actor.post(new Event.MembershipRead(
+                    arbiter.membership(node.record().get().identity().pair())));
+        }
         if (node.record().isEmpty()) {
             arbiter.ping();
+        } else if (node.hasMembers()) {
+            return null;
         } else if (node.keepsLease()) {
             arbiter.renew(node.record().get().identity().pair())
                     .ifPresent(grant -> actor.post(new Event.GrantRead(grant)));

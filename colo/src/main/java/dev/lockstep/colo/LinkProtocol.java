@@ -35,6 +35,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Carries the state machine's [Message]s: each request is a command of the peer's monitor, and each
@@ -132,7 +133,10 @@ public final class LinkProtocol {
             @Argument("The history that both nodes store.") WireIdentity identity,
 
             @Argument("The primary's record that it decided on.") @Nullable
-            WireRecord before) {}
+            WireRecord before,
+
+            @Argument("Only for a member of a volume with a membership record.")
+            MemberProtocol.@Nullable Admission admission) {}
 
     private record WireIdentity(
             @Argument("The pair.") String pair,
@@ -201,6 +205,11 @@ public final class LinkProtocol {
 
     /// Returns the commands that a node offers to its peer.
     public static List<Command<?>> commands(Receiver node) {
+        return Stream.concat(sharedCommands(node).stream(), MemberProtocol.commands(node).stream())
+                .toList();
+    }
+
+    private static List<Command<?>> sharedCommands(Receiver node) {
         return List.of(
                 Command.query(QUERY, "Between nodes: returns a secondary's record, mode and disk sizes.", _ -> {
                     Common ours = node.common();
@@ -216,7 +225,8 @@ public final class LinkProtocol {
                                 Optional.ofNullable(it.before()).map(WireRecord::parse),
                                 it.sync(),
                                 it.force(),
-                                it.identity().parse()))),
+                                it.identity().parse(),
+                                Optional.ofNullable(it.admission()).map(MemberProtocol.Admission::parse)))),
                 new Command<>(
                         CHECKPOINT,
                         "Between nodes: commits a checkpoint.",
@@ -273,7 +283,7 @@ public final class LinkProtocol {
                         }));
     }
 
-    private static ObjectNode call(Receiver node, Message.Request request) throws IOException, InterruptedException {
+    static ObjectNode call(Receiver node, Message.Request request) throws IOException, InterruptedException {
         try {
             return encode(node.call(request));
         } catch (Actor.Rejected e) {
@@ -318,6 +328,9 @@ public final class LinkProtocol {
                                 .put("clean", clean));
             case Message.SetOwner(Nonce session, Ownership owner) ->
                 new Call(SET_OWNER, LinkJson.encode(owner).put("session", session.toString()));
+            case Message.SweepMarks sweep -> MemberProtocol.encode(sweep);
+            case Message.HandOver handOver -> MemberProtocol.encode(handOver);
+            case Message.Name name -> MemberProtocol.encode(name);
             case Message.Grow(String disk, long bytes) ->
                 new Call(GROW, Json.object().put("disk", disk).put("size", bytes));
         };
@@ -357,11 +370,17 @@ public final class LinkProtocol {
                         bool(value, "yields"),
                         value.path("same-disk").asBoolean(),
                         diverged(value),
-                        details(value));
-            case Message.Join _ -> new Message.Joined(nonce(value, "session"));
+                        details(value),
+                        MemberProtocol.view(value.get("member")));
+            case Message.Join _ -> new Message.Joined(nonce(value, "session"), diverged(value));
+            case Message.Name _ -> MemberProtocol.named(value);
             case Message.Checkpoint _, Message.Leave _ -> new Message.Checkpointed(integer(value, "epoch"));
-            case Message.PeerStale _, Message.TakeOver _, Message.SetOwner _, Message.Grow _ ->
-                new Message.Acknowledged();
+            case Message.PeerStale _,
+                    Message.TakeOver _,
+                    Message.SetOwner _,
+                    Message.Grow _,
+                    Message.SweepMarks _,
+                    Message.HandOver _ -> new Message.Acknowledged();
         };
     }
 
@@ -373,7 +392,9 @@ public final class LinkProtocol {
     static ObjectNode encode(Message.Reply reply) {
         return switch (reply) {
             case Message.Known known -> encode(known);
-            case Message.Joined(Nonce session) -> Json.object().put("session", session.toString());
+            case Message.Joined(Nonce session, Optional<Diverged> marks) ->
+                withMarks(Json.object().put("session", session.toString()), marks);
+            case Message.Named named -> MemberProtocol.encode(named);
             case Message.Checkpointed(long epoch) -> Json.object().put("epoch", epoch);
             case Message.Acknowledged() -> Json.object();
         };
@@ -385,9 +406,7 @@ public final class LinkProtocol {
                 .put("yields", known.allowOverwrite())
                 .put("same-disk", known.sameDisk());
         known.record().ifPresent(record -> value.set("record", LinkJson.encode(record)));
-        known.diverged()
-                .ifPresent(it -> value.put("whole-in", it.lastSynced().toString())
-                        .put("regions", it.regions().toByteArray()));
+        known.view().ifPresent(view -> value.set("member", MemberProtocol.encode(view)));
         known.details().ifPresent(details -> {
             value.put("mode", label(details.mode().mode()))
                     .put("mode-source", label(details.mode().source()))
@@ -396,6 +415,12 @@ public final class LinkProtocol {
                     .put("up-to-date", details.upToDate());
             details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
         });
+        return withMarks(value, known.diverged());
+    }
+
+    private static ObjectNode withMarks(ObjectNode value, Optional<Diverged> marks) {
+        marks.ifPresent(it -> value.put("whole-in", it.lastSynced().toString())
+                .put("regions", it.regions().toByteArray()));
         return value;
     }
 
@@ -431,6 +456,7 @@ public final class LinkProtocol {
                 .put("sync", label(join.sync()))
                 .put("force", join.force());
         arguments.set("identity", LinkJson.encode(join.identity()));
+        join.admission().ifPresent(admission -> arguments.set("admission", MemberProtocol.encode(admission)));
         join.before().ifPresent(record -> arguments.set("before", LinkJson.encode(record)));
         return arguments;
     }

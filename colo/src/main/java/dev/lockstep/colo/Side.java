@@ -4,11 +4,13 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.List;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// A running node of a replicated pair, in either role.
@@ -98,6 +100,34 @@ public interface Side extends AutoCloseable {
     /// Rejected on a secondary, and on a node without automatic role selection.
     default void switchover() throws IOException {
         throw SideQueries.unsupported("colo-switchover");
+    }
+
+    /// Makes a member the primary without data loss, like [#switchover()].
+    default void switchover(String member) throws IOException {
+        throw SideQueries.unsupported("colo-switchover to a member");
+    }
+
+    /// Adds a member, which is then resynchronised. A running pair gets a membership record first. This and the
+    /// following changes are rejected on a secondary, return when the record is stored, and may be repeated.
+    default void addMember(Member member) throws IOException, InterruptedException {
+        throw SideQueries.unsupported("adding a member");
+    }
+
+    /// Removes a member.
+    ///
+    /// @param force remove it even if too few members are in sync without it
+    default void removeMember(String name, boolean force) throws IOException, InterruptedException {
+        throw SideQueries.unsupported("removing a member");
+    }
+
+    /// Sets below how many members in sync writes wait; 0 for the default.
+    default void setMinReplicas(int count) throws IOException, InterruptedException {
+        throw SideQueries.unsupported("setting the minimum number of replicas");
+    }
+
+    /// Sets the hosts whose clients may write; none for all.
+    default void setWriters(Set<String> hosts) throws IOException, InterruptedException {
+        throw SideQueries.unsupported("setting the hosts that may write");
     }
 
     /// Grows a disk to at least the given size. On the primary, this grows it on both nodes. Rejected

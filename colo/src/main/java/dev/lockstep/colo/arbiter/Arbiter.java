@@ -2,6 +2,8 @@ package dev.lockstep.colo.arbiter;
 
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
 import java.util.Optional;
@@ -59,6 +61,18 @@ public interface Arbiter extends AutoCloseable {
     /// Reports that the peer was connected and in sync at a [System#nanoTime]. An arbiter that lost its
     /// state before then grants claims again. Does not block.
     default void peerInSync(long nanos) {}
+
+    /// Reads the membership record of a volume.
+    ///
+    /// @throws IOException if the arbiter could not store a change now
+    Optional<Membership> membership(Nonce volume) throws IOException, InterruptedException;
+
+    /// Replaces the membership record of a volume if it equals `expected`. Repeating that is harmless.
+    ///
+    /// @return the record that is stored afterwards
+    /// @throws IOException if the outcome is unknown
+    Optional<Membership> replace(Identity history, Optional<Membership> expected, Membership next)
+            throws IOException, InterruptedException;
 
     /// Checks that the arbiter is reachable.
     void ping() throws IOException, InterruptedException;

@@ -7,6 +7,8 @@ import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Claim.Terms;
 import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.qmp.Json;
@@ -71,7 +73,53 @@ public final class EtcdArbiter implements Arbiter {
         requireNoAlarm(view);
     }
 
+    @Override
+    public Optional<Membership> membership(Nonce volume) throws IOException, InterruptedException {
+        Etcd.Observed observed = etcd.read(PairKeys.range(volume));
+        PairKeys keys = PairKeys.parse(volume, observed.response());
+        requireNoAlarm(new View(keys, keys.grant(), alarm(observed)));
+        return keys.membership();
+    }
+
+    @Override
+    public Optional<Membership> replace(Identity history, Optional<Membership> expected, Membership next)
+            throws IOException, InterruptedException {
+        String members = PairKeys.key(history.pair(), PairKeys.MEMBERS);
+        String granted = PairKeys.key(history.pair(), PairKeys.GRANTED);
+        ObjectNode transaction = Json.object();
+        ArrayNode conditions = transaction.putArray("compare");
+        ArrayNode changes = transaction.putArray("success");
+        changes.addObject().putObject("requestPut").put("key", members).put("value", Etcd.encode(next.format()));
+        if (expected.isPresent()) {
+            conditions
+                    .addObject()
+                    .put("target", "VALUE")
+                    .put("key", members)
+                    .put("value", Etcd.encode(expected.get().format()));
+        } else {
+            PairKeys keys = PairKeys.parse(
+                    history.pair(), etcd.read(PairKeys.range(history.pair())).response());
+            if (next.version() == 1 && !Claim.allowsMembers(history, keys.grant())) {
+                return keys.membership();
+            }
+            conditions.addObject().put("target", "VERSION").put("key", members).put("version", 0);
+            conditions.addObject().put("target", "MOD").put("key", granted).put("modRevision", keys.grantRevision());
+            changes.addObject()
+                    .putObject("requestPut")
+                    .put("key", granted)
+                    .put("value", PairKeys.encode(Claim.closingGrant(history)));
+        }
+        return etcd.call("kv/txn", transaction).path("succeeded").asBoolean()
+                ? Optional.of(next)
+                : membership(history.pair());
+    }
+
     private void require(Claim claim, View view) throws Refusal {
+        if (view.keys().membership().isPresent()) {
+            throw new Refusal(
+                    FailureSource.ARBITER,
+                    "the volume has a membership record, so this node cannot continue as one of a pair");
+        }
         Optional<FailureSource> obstacle =
                 claim.obstacle(view.newestGrant(), view.keys().isLeased());
         if (obstacle.isPresent()) {

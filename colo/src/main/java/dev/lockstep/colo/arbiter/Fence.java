@@ -105,9 +105,16 @@ public final class Fence {
     ///
     /// @throws IOException if it fails, or failed less than 5 s ago
     public void run() throws IOException, InterruptedException {
+        run(Map.of());
+    }
+
+    /// Runs the command like [#run()], with further environment variables.
+    ///
+    /// @hidden
+    public void run(Map<String, String> environment) throws IOException, InterruptedException {
         requireNoRecentFailure();
         try {
-            HookRunner.run(List.of("sh", "-c", command), Map.of(), TIMEOUT);
+            HookRunner.run(List.of("sh", "-c", command), environment, TIMEOUT);
         } catch (IOException e) {
             failure = "this node was not promoted because '%s' did not fence the primary: %s"
                     .formatted(command, e.getMessage());

@@ -3,6 +3,7 @@ package dev.lockstep.colo.arbiter;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim.Grant;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.qmp.Json;
@@ -16,7 +17,11 @@ import java.util.Optional;
 /// @param grantRevision the revision at which `granted` was last written; 0 if it is absent
 /// @param lease the lease of `alive`, which exists while a primary renews it; 0 if it is absent
 /// @param registered whether `registered` exists. It is never deleted, so its loss reveals lost keys
-record PairKeys(Optional<Grant> grant, long grantRevision, long lease, boolean registered) {
+/// @param membership the value of `members`, which only a volume with members has
+
+record PairKeys(
+        Optional<Grant> grant, long grantRevision, long lease, boolean registered, Optional<Membership> membership) {
+    static final String MEMBERS = "members";
     static final String GRANTED = "granted";
     static final String ALIVE = "alive";
     static final String REGISTERED = "registered";
@@ -35,11 +40,24 @@ record PairKeys(Optional<Grant> grant, long grantRevision, long lease, boolean r
     /// Parses the response to [#range].
     static PairKeys parse(Nonce pair, JsonNode response) throws IOException {
         JsonNode granted = find(response, key(pair, GRANTED));
+        JsonNode members = find(response, key(pair, MEMBERS));
         return new PairKeys(
                 granted.isMissingNode() ? Optional.empty() : Optional.of(parseGrant(pair, granted.path("value"))),
                 granted.path("mod_revision").asLong(),
                 find(response, key(pair, ALIVE)).path("lease").asLong(),
-                !find(response, key(pair, REGISTERED)).isMissingNode());
+                !find(response, key(pair, REGISTERED)).isMissingNode(),
+                members.isMissingNode() ? Optional.empty() : Optional.of(parseMembership(pair, members.path("value"))));
+    }
+
+    private static Membership parseMembership(Nonce pair, JsonNode value) throws IOException {
+        try {
+            return Membership.parse(Etcd.decode(value));
+        } catch (IllegalArgumentException e) {
+            throw new IOException(
+                    "etcd key lockstep/%s/%s is invalid (%s); delete it while all members run"
+                            .formatted(pair, MEMBERS, e.getMessage()),
+                    e);
+        }
     }
 
     boolean isLeased() {

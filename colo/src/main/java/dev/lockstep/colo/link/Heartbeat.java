@@ -52,12 +52,6 @@ final class Heartbeat implements AutoCloseable {
         thread.start();
     }
 
-    /// Returns the session; null before [#begin].
-    @Nullable
-    Nonce session() {
-        return session;
-    }
-
     boolean isOpen() {
         return client.isOpen();
     }
@@ -120,7 +114,7 @@ final class Heartbeat implements AutoCloseable {
     private void lose(IOException cause) {
         // A connection that is lost before the session fails the first heartbeat.
         if (!closed && session != null) {
-            post.accept(new Event.LinkLost(String.valueOf(cause.getMessage())));
+            post.accept(new Event.LinkLost(Optional.ofNullable(session), String.valueOf(cause.getMessage())));
         }
     }
 }

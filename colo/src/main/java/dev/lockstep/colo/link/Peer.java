@@ -2,6 +2,7 @@ package dev.lockstep.colo.link;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteExport;
@@ -18,6 +19,11 @@ import java.time.Duration;
 /// @param monitor its `--monitor` address
 /// @hidden
 public record Peer(NbdUri target, Address monitor, PairTls tls) {
+    /// Returns the addresses of a member of the named volume.
+    public static Peer of(Member member, String volume, PairTls tls) {
+        return new Peer(new NbdUri(Address.parse(member.listen()), volume), Address.parse(member.monitor()), tls);
+    }
+
     /// Returns the options for an export of the peer's `--listen` address.
     ///
     /// @param suffix the part of the export's name after the pair's name and a slash

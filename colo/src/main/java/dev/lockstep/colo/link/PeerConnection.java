@@ -2,18 +2,20 @@ package dev.lockstep.colo.link;
 
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
 
-/// Carries a node's requests to its peer, and sends the heartbeat while the node is the primary of a session.
+/// Carries a node's requests to its peer or to the other members, and sends the heartbeat of each session of a primary.
 ///
 /// @hidden
 public final class PeerConnection implements AutoCloseable {
@@ -34,8 +36,13 @@ public final class PeerConnection implements AutoCloseable {
 
     private final Duration ioTimeout;
     private final Host host;
-    private final AtomicReference<@Nullable PeerLink> link = new AtomicReference<>();
-    private volatile @Nullable Heartbeat heartbeat;
+
+    /// The links by the name of the member; a pair's has the name [Member#PEER].
+    private final Map<String, PeerLink> links = new ConcurrentHashMap<>();
+
+    /// The heartbeats by session. One that could not begin is empty.
+    private final Map<Nonce, Optional<Heartbeat>> heartbeats = new ConcurrentHashMap<>();
+
     private volatile @Nullable ReturnPathProbe probe;
 
     public PeerConnection(Duration ioTimeout, Host host) {
@@ -43,27 +50,43 @@ public final class PeerConnection implements AutoCloseable {
         this.host = host;
     }
 
-    /// Returns the peer; empty if none has been named.
+    /// Returns the peer of a pair; empty if none has been named.
     public Optional<Peer> peer() {
-        return Optional.ofNullable(link.get()).map(PeerLink::peer);
+        return peer(Member.PEER);
     }
 
-    /// Sends later requests to another peer.
+    /// Returns the addresses of a member.
+    public Optional<Peer> peer(String member) {
+        return Optional.ofNullable(links.get(member)).map(PeerLink::peer);
+    }
+
+    /// Sends the later requests of a pair to another peer.
     public void pointAt(Peer peer) {
-        PeerLink before = link.getAndSet(new PeerLink(peer, ioTimeout, host));
+        PeerLink before = links.put(Member.PEER, new PeerLink(peer, ioTimeout, host));
         if (before != null) {
             before.close();
         }
     }
 
-    /// Sends a request in the background, and posts the outcome.
-    public void send(long call, Message.Request request) {
-        Thread.ofVirtual().name("colo-send-" + call).start(() -> host.post(exchange(call, request)));
+    /// Keeps a link to each of these members, and to no other node. Only the actor's thread calls this.
+    public void pointAt(Map<String, Peer> members) {
+        for (Map.Entry<String, PeerLink> link : Map.copyOf(links).entrySet()) {
+            if (!link.getValue().peer().equals(members.get(link.getKey()))) {
+                links.remove(link.getKey());
+                link.getValue().close();
+            }
+        }
+        members.forEach((name, peer) -> links.computeIfAbsent(name, _ -> new PeerLink(peer, ioTimeout, host)));
     }
 
-    private Event exchange(long call, Message.Request request) {
+    /// Sends a request in the background, and posts the outcome.
+    public void send(long call, String member, Message.Request request) {
+        Thread.ofVirtual().name("colo-send-" + call).start(() -> host.post(exchange(call, member, request)));
+    }
+
+    private Event exchange(long call, String member, Message.Request request) {
         try {
-            return new Event.Replied(call, link().ask(request));
+            return new Event.Replied(call, link(member).ask(request));
         } catch (QmpException e) {
             return new Event.Refused(call, LinkProtocol.refusal(e.description()));
         } catch (IOException | InterruptedException | RuntimeException | Error e) {
@@ -74,9 +97,9 @@ public final class PeerConnection implements AutoCloseable {
     /// Lets the peer connect to this node before a switchover, so that the clients do not wait for that.
     ///
     /// @throws QmpException if the peer cannot connect, so that it could not replicate to this node
-    public void announceSwitchover() throws QmpException, InterruptedException {
+    public void announceSwitchover(String member) throws QmpException, InterruptedException {
         try {
-            link().announceSwitchover();
+            link(member).announceSwitchover();
         } catch (IOException e) {
             // Earlier releases lack the command.
             if (!(e instanceof QmpException refusal && refusal.errorClass() == ErrorClass.COMMAND_NOT_FOUND)) {
@@ -87,40 +110,41 @@ public final class PeerConnection implements AutoCloseable {
         }
     }
 
-    /// Opens the connections for the next join.
-    public void connectAhead() throws IOException, InterruptedException {
-        link().connectAhead();
+    /// Opens the connections for the next join of a member.
+    public void connectAhead(String member) throws IOException, InterruptedException {
+        link(member).connectAhead();
     }
 
     /// Returns the size of one of the peer's disks.
     public long diskSize(String disk) throws IOException, InterruptedException {
-        return link().diskSize(disk, 0);
+        return link(Member.PEER).diskSize(disk, 0);
     }
 
-    private PeerLink link() throws IOException {
-        PeerLink current = link.get();
+    private PeerLink link(String member) throws IOException {
+        PeerLink current = links.get(member);
         if (current == null) {
             throw new IOException("there is no peer");
         }
         return current;
     }
 
-    /// Sends the heartbeat of a session from now on, or of none. Only the actor's thread calls this.
-    public void beat(@Nullable Nonce session) {
-        Heartbeat current = heartbeat;
-        if (current != null && !Objects.equals(current.session(), session)) {
-            current.close();
-            heartbeat = null;
-        }
-        if (heartbeat == null && session != null) {
-            Heartbeat next = Objects.requireNonNull(link.get()).takeHeartbeat();
-            heartbeat = next;
-            if (next == null) {
-                host.post(new Event.LinkLost(PeerLink.REPLACED));
-            } else {
-                next.begin(session);
-            }
-        }
+    /// Sends the heartbeats of these sessions from now on, and of no other. Only the actor's thread calls this.
+    ///
+    /// @param sessions the name of each session's member
+    public void beat(Map<Nonce, String> sessions) {
+        heartbeats.entrySet().removeIf(entry -> {
+            boolean ended = !sessions.containsKey(entry.getKey());
+            entry.getValue().filter(_ -> ended).ifPresent(Heartbeat::close);
+            return ended;
+        });
+        sessions.forEach((session, member) -> heartbeats.computeIfAbsent(session, _ -> begin(session, member)));
+    }
+
+    private Optional<Heartbeat> begin(Nonce session, String member) {
+        Optional<Heartbeat> heartbeat = Optional.ofNullable(links.get(member)).map(PeerLink::takeHeartbeat);
+        heartbeat.ifPresentOrElse(
+                it -> it.begin(session), () -> host.post(new Event.LinkLost(Optional.of(session), PeerLink.REPLACED)));
+        return heartbeat;
     }
 
     /// Tests from now on whether the primary of a session can be reached, or ends the tests. It does nothing on a node
@@ -131,7 +155,7 @@ public final class PeerConnection implements AutoCloseable {
             current.close();
             probe = null;
         }
-        PeerLink toPrimary = link.get();
+        PeerLink toPrimary = links.get(Member.PEER);
         if (probe == null && session != null && toPrimary != null) {
             probe = new ReturnPathProbe(toPrimary, session, host::post);
         }
@@ -140,11 +164,8 @@ public final class PeerConnection implements AutoCloseable {
     /// Closes the connections. The actor has stopped.
     @Override
     public void close() {
-        beat(null);
+        beat(Map.of());
         watchPrimary(null);
-        PeerLink current = link.get();
-        if (current != null) {
-            current.close();
-        }
+        links.values().forEach(PeerLink::close);
     }
 }

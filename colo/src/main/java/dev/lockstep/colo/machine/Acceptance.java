@@ -22,7 +22,7 @@ final class Acceptance {
             return;
         }
         StandbyGuest.discard(t, "a new session begins");
-        boolean full = join.sync() == SyncMode.FULL;
+        boolean full = overwrites(join);
         boolean hasCheckpoint = t.node.hasCheckpoint();
         boolean snapshot =
                 full && t.settings.buffers() != Settings.Buffers.NONE && (hasCheckpoint || isConsistent(t.node));
@@ -37,6 +37,12 @@ final class Acceptance {
                 : Optional.of(join.identity()).filter(_ -> saving);
         t.node.operation = new Accepting(
                 Stage.FENCING, SecondarySide.fence(t, "a new session begins"), requester, join, next, fresh, snapshot);
+    }
+
+    /// Whether the disk is inconsistent until the session's resync has ended.
+    private static boolean overwrites(Message.Join join) {
+        return join.sync() == SyncMode.FULL
+                && join.admission().filter(Message.Admission::survivor).isEmpty();
     }
 
     private static boolean isConsistent(ReplicaState node) {
@@ -56,6 +62,9 @@ final class Acceptance {
         if (!join.incarnation().equals(t.node.incarnation)) {
             return Optional.of(Refusal.of("the secondary has restarted since it sent its record"));
         }
+        if (t.node.hasMembers() || join.admission().isPresent()) {
+            return memberRefusal(t, join).map(Refusal::of);
+        }
         if (t.peer.connected) {
             return Optional.of(Refusal.of("the secondary is still connected to a primary"));
         }
@@ -68,6 +77,55 @@ final class Acceptance {
         return decision instanceof JoinDecision.Refuse refuse
                 ? Optional.of(Refusal.of(refuse.reason()))
                 : Optional.empty();
+    }
+
+    /// The membership record decides whether the sender is the primary, so histories are not compared.
+    private static Optional<String> memberRefusal(Transition t, Message.Join join) {
+        if (join.admission().isEmpty()) {
+            return Optional.of("this node belongs to a volume with members, and the primary runs a pair");
+        }
+        Message.Admission admission = join.admission().get();
+        if (!t.node.name.equals(Optional.of(admission.member()))) {
+            return Optional.of("the node at the address of %s is %s; correct --node there, or the member's address"
+                    .formatted(admission.member(), t.node.name.orElse("the node of a pair")));
+        }
+        if (t.node.record.isPresent() && join.identity().epoch() <= t.node.epoch()) {
+            return Optional.of("the secondary has been through this session already");
+        }
+        if (isForeign(t, join)) {
+            return Optional.of(
+                            "its disk belongs to another volume; to overwrite it, run `lockstep colo resync --force`")
+                    .filter(_ -> !join.force() && !t.node.allowOverwrite);
+        }
+        if (t.node.membership
+                .filter(known -> known.version() > admission.membership().version()
+                        && !known.primary().equals(admission.membership().primary()))
+                .isPresent()) {
+            return Optional.of("the secondary knows of a newer primary");
+        }
+        return Optional.of("the secondary may lack acknowledged writes")
+                .filter(_ -> admission.survivor() && !Election.hasAllWrites(t.node));
+    }
+
+    private static boolean isForeign(Transition t, Message.Join join) {
+        return t.node.record
+                .filter(it -> !it.identity().pair().equals(join.identity().pair()))
+                .isPresent();
+    }
+
+    /// Stores the record of a member's session. Its marks are kept only if they cover every difference from the
+    /// primary.
+    private static long storeAsMember(Transition t, Accepting operation, Message.Admission admission) {
+        boolean keepsMarks = !isForeign(t, operation.join())
+                && !admission.membership().newcomers().contains(admission.member())
+                && Sweep.isInStep(t.node, admission.sweep());
+        if (isForeign(t, operation.join())
+                || t.node.membership
+                        .filter(it -> it.version() > admission.membership().version())
+                        .isEmpty()) {
+            MembershipUpdates.adopt(t, admission.membership());
+        }
+        return keepsMarks ? t.store(operation.next()) : Sweep.storeMarkingAll(t, operation.next(), admission.sweep());
     }
 
     private static boolean movesForward(Identity ours, Identity joined) {
@@ -86,12 +144,19 @@ final class Acceptance {
                 if (!operation.snapshot() || operation.fresh().isPresent()) {
                     SecondarySide.evictGuests(t, "a new session");
                 }
-                t.peer.lastSynced = Optional.empty();
                 t.node.hasPreSyncSnapshot = operation.snapshot();
                 if (operation.next().standing() == Standing.FOLLOWING) {
                     t.node.diskIdentity = DiskIdentity.SAME;
                 }
-                t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
+                Optional<Message.Admission> admission = operation.join().admission();
+                if (admission.isEmpty()) {
+                    t.peer.lastSynced = Optional.empty();
+                }
+                t.node.operation = operation.at(
+                        Stage.STORING,
+                        admission.isPresent()
+                                ? storeAsMember(t, operation, admission.get())
+                                : t.store(operation.next()));
             }
             case STORING -> {
                 if (t.node.knowsDisk()) {
@@ -109,6 +174,7 @@ final class Acceptance {
     private static void open(Transition t, Accepting operation) {
         Nonce session = operation.join().session();
         boolean full = operation.join().sync() == SyncMode.FULL;
+        t.node.reconciling = full && !overwrites(operation.join());
         t.node.restarted = false;
         t.node.lostUnflushedWrites = false;
         t.node.unmarkedLoss = WriteLoss.NONE;

@@ -1,6 +1,8 @@
 package dev.lockstep.colo.machine;
 
+import java.util.BitSet;
 import java.util.Optional;
+import java.util.Set;
 
 /// An output of the state machine. The actions of a step are carried out in order.
 ///
@@ -14,12 +16,35 @@ public sealed interface Action {
     ///
     /// @param disk the state file names the present disk only if this is [DiskIdentity#SAME]
     /// @param owner the volume's owner, which is stored with the record
+    /// @param enrolment the node's name and membership record, which are stored with the record; empty in a pair
     record Store(
-            long ticket, DurableRecord record, Optional<Nonce> lastSynced, DiskIdentity disk, Optional<Ownership> owner)
+            long ticket,
+            DurableRecord record,
+            Optional<Nonce> lastSynced,
+            DiskIdentity disk,
+            Optional<Ownership> owner,
+            Optional<Enrolment> enrolment)
             implements Action {}
 
-    /// Long, primary: flushes both disks, so that a later [Drain] has little to flush.
+    /// Long, primary: flushes all disks, so that a later [Drain] has little to flush.
+    /// With members, this and [Drain] fail only for the local disk.
     record Flush(long ticket) implements Action {}
+
+    /// Long, primary: waits for the writes in flight, except held ones, and then flushes the local disk and the peers
+    /// of these sessions. It fails for a session that has failed a request at any earlier time.
+    record FlushMembers(long ticket, Set<Nonce> sessions) implements Action {}
+
+    /// Long: clears the marks of the regions that have not been written since the sweep before the previous one.
+    record SweepMarks(long ticket) implements Action {}
+
+    /// Long: replaces the arbiter's membership record if it equals `expected`. Ends in [Event.MembershipReplaced], or
+    /// in [Event.Failed] if the outcome is unknown.
+    ///
+    /// @param history names the volume. See also [Claim#allowsMembers]
+    /// @param fences the member for which the fence command runs first
+    record ReplaceMembership(
+            long ticket, Identity history, Optional<Membership> expected, Membership next, Optional<String> fences)
+            implements Action {}
 
     /// Long: waits until no request of the guest, or of a secondary's target, is in flight, and flushes.
     /// It fails if the guest is opened first.
@@ -34,7 +59,7 @@ public sealed interface Action {
 
     /// Long, primary: opens the remote child for a session and flushes both disks. Every later write
     /// goes to both.
-    record Attach(long ticket, Nonce session) implements Action {}
+    record Attach(long ticket, String member, Nonce session) implements Action {}
 
     /// Long, primary: copies the out-of-sync blocks from the attached secondary to the local disk, and flushes. The
     /// guest is held.
@@ -65,10 +90,14 @@ public sealed interface Action {
     record DisconnectClients(String reason) implements Action {}
 
     /// Fails the remote child, with what it has in flight.
-    record FailRemote(String reason) implements Action {}
+    ///
+    /// @param session the child's session; empty for every child
+    record FailRemote(Optional<Nonce> session, String reason) implements Action {}
 
     /// Sends a request to the peer. Ends in [Event.Replied], [Event.Refused] or [Event.Unreachable].
-    record Send(long call, Message.Request request) implements Action {}
+    ///
+    /// @param member the receiver; [Member#PEER] in a pair
+    record Send(long call, String member, Message.Request request) implements Action {}
 
     /// Answers an [Event.PeerRequest].
     record Reply(long call, Message.Reply reply) implements Action {}
@@ -97,7 +126,10 @@ public sealed interface Action {
     record InvalidatePeer() implements Action {}
 
     /// Begins to copy the out-of-sync blocks. Ends in [Event.Copied] or [Event.RemoteFailed].
-    record StartCopy() implements Action {}
+    ///
+    /// @param peerRegions the regions that a member's bitmap marks, which are compared together with the primary's
+    ///     marks; empty in a pair, and for a member without a bitmap, whose whole disk is compared
+    record StartCopy(Nonce session, Optional<BitSet> peerRegions) implements Action {}
 
     /// The start is complete: the process prints `ready:`.
     record Ready() implements Action {}

@@ -20,6 +20,9 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
         if (node.state == State.FAILED) {
             return plain("fix the cause of the error, and restart this node");
         }
+        if (node.hasMembers() && node.diskFailure.isEmpty()) {
+            return ofMember(node);
+        }
         if (node.peer.splitBrain) {
             return splitBrain(node);
         }
@@ -47,9 +50,42 @@ public record Advice(String text, Optional<Order> order, boolean warnsOfLoss) {
             return plain("repair the disk, or stop this node and replace it; the disk is tested every second");
         }
         return plain(
-                node.record.filter(DurableRecord::isShared).isPresent()
+                node.record.filter(DurableRecord::isShared).isPresent() && !node.hasMembers()
                         ? "repair the disk; or stop this node and run `lockstep colo failover --to latest` on the secondary, which has every acknowledged write"
                         : "repair the disk, and restart this node if flushes still fail; the peer is outdated, so promoting it loses writes");
+    }
+
+    private static Optional<Advice> ofMember(ReplicaState node) {
+        if (node.role == Role.PRIMARY) {
+            return Optional.of(new Advice(
+                            "start the missing members. If they are permanently gone, `lockstep colo member remove` removes them,"
+                                    + " and `lockstep ctl x-colo-lost-heartbeat` continues below the minimum",
+                            Optional.of(new Order.GoAlone()),
+                            false))
+                    .filter(_ -> node.holdsWrites());
+        }
+        if (node.isConnected()) {
+            return Optional.empty();
+        }
+        if (node.membership.isEmpty()) {
+            return plain(
+                    node.record.isEmpty()
+                            ? "for a new volume, start all members and run `lockstep colo promote` on the one whose disk has the data;"
+                                    + " for an existing one, run `lockstep colo member add` on its primary"
+                            : "this disk belongs to a pair; start both nodes with --peer, and run `lockstep colo member add` on the primary");
+        }
+        if (node.name.flatMap(node.membership.get()::member).isEmpty()) {
+            return plain("this member has been removed; stop it, or run `lockstep colo member add` on the primary");
+        }
+        boolean force = Election.obstacle(node).isPresent();
+        if (node.diskState() == DiskState.INCONSISTENT) {
+            return plain("start the other members; this disk is resynchronised when there is a primary");
+        }
+        return Optional.of(new Advice(
+                "start the other members. If they are permanently gone, `lockstep colo failover%s` promotes this node%s"
+                        .formatted(force ? " --force" : "", force ? "; the writes that only they have are lost" : ""),
+                Optional.of(new Order.Failover(FailoverTo.LATEST, force)),
+                force));
     }
 
     private static Optional<Advice> ofPrimary(ReplicaState node) {

@@ -6,7 +6,7 @@ enum AutomaticRole implements RolePolicy {
 
     @Override
     public boolean handle(Transition t, Event event) {
-        return RoleNegotiation.handle(t, event);
+        return Conversion.handle(t, event) || RoleNegotiation.handle(t, event);
     }
 
     @Override

@@ -32,10 +32,10 @@ final class Checkpoint {
         if (t.node.state != State.SYNCING) {
             return;
         }
-        if (t.node.isIdle() && !VolumeOwnership.isPending(t)) {
+        if (t.node.isIdle() && !VolumeOwnership.isPending(t, t.peer)) {
             begin(t, Requester.SELF);
         } else {
-            t.defer(new Event.Copied());
+            t.defer(new Event.Copied(t.peer.session.orElseThrow()));
         }
     }
 

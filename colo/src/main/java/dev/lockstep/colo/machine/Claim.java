@@ -38,6 +38,18 @@ public record Claim(Identity history, Role role, Terms terms) {
     /// What the arbiter stores of the last claim that it granted.
     public record Grant(Nonce generation, long epoch, Role role) {}
 
+    /// Returns the grant that the arbiter stores together with a membership record. It prevents the claims of a pair.
+    public static Grant closingGrant(Identity history) {
+        return new Grant(history.generation(), Long.MAX_VALUE, Role.PRIMARY);
+    }
+
+    /// Whether a first membership record may be stored for a history: neither node of the pair has been granted a
+    /// claim to it.
+    public static boolean allowsMembers(Identity history, Optional<Grant> last) {
+        return last.filter(it -> it.epoch() >= history.epoch() && it.epoch() != Long.MAX_VALUE)
+                .isEmpty();
+    }
+
     /// Returns what the arbiter stores if it grants this claim.
     public Grant grant() {
         return new Grant(history.generation(), history.epoch(), role);
@@ -58,8 +70,8 @@ public record Claim(Identity history, Role role, Terms terms) {
         return leased && terms.yieldsToLease() ? Optional.of(FailureSource.ARBITER) : Optional.empty();
     }
 
-    /// Within a generation, a primary's epoch passes that of its secondary's grant only if the secondary has accepted a
-    /// session or a checkpoint instead of using the grant. The reverse does not hold: a secondary can be ahead.
+    /// Within a generation, a primary's epoch passes that of its secondary's grant only if the secondary has accepted
+    /// a session or a checkpoint instead of using the grant. The reverse does not hold: a secondary can be ahead.
     private boolean isPreventedBy(Grant grant) {
         return grant.epoch() >= history.epoch() || (isOfSameHistory(grant) && grant.role() == Role.PRIMARY);
     }

@@ -80,7 +80,8 @@ final class Demotion {
         demote(t, RoleChange.START, "split brain", Disk.OUTDATED);
     }
 
-    private static void demote(Transition t, RoleChange cause, String reason, Disk disk) {
+    /// Stops serving, and builds the data path of a secondary.
+    static void demote(Transition t, RoleChange cause, String reason, Disk disk) {
         if (t.node.operation instanceof Operation.Leaving leaving
                 && leaving.order() instanceof Order.Quit
                 && leaving.requester() instanceof Requester.Operator(long request)) {
@@ -91,6 +92,9 @@ final class Demotion {
         t.abort(reason);
         if (t.peer.session.isPresent()) {
             PrimarySide.endSession(t, reason);
+        }
+        if (t.node.hasMembers()) {
+            MemberPrimary.end(t, reason);
         }
         t.changeRole(Role.SECONDARY, cause, reason);
         t.node.restarted = t.record().open();

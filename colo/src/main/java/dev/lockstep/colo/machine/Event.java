@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import java.util.Optional;
+
 /// An input of the state machine. A node handles one event at a time.
 ///
 /// @hidden
@@ -27,7 +28,25 @@ public sealed interface Event {
     record GrantRead(Claim.Grant grant) implements Event {}
 
     /// The heartbeat's connection broke.
-    record LinkLost(String reason) implements Event {}
+    ///
+    /// @param session the heartbeat's session; empty for the node's only one
+    record LinkLost(Optional<Nonce> session, String reason) implements Event {
+        public LinkLost(String reason) {
+            this(Optional.empty(), reason);
+        }
+    }
+
+    /// The arbiter's membership record has been read. The read may be older than the node's own last change.
+    record MembershipRead(Optional<Membership> stored) implements Event {}
+
+    /// The arbiter has answered an [Action.ReplaceMembership].
+    ///
+    /// @param stored the record that it holds now
+    record MembershipReplaced(long ticket, Optional<Membership> stored) implements Event {}
+
+    /// Primary with members: its write-intent bitmap has marks. The runtime repeats this at the interval of the
+    /// sweeps.
+    record Marked() implements Event {}
 
     /// The peer sent a request, to be answered under the number `call`.
     record PeerRequest(long call, Message.Request request) implements Event {}
@@ -55,15 +74,21 @@ public sealed interface Event {
 
     /// On a primary: the remote child failed a request. On a secondary: its disk or its buffers failed a
     /// request of the primary.
-    record RemoteFailed(String reason) implements Event {}
+    ///
+    /// @param session the remote child's session; empty for the node's only one
+    record RemoteFailed(Optional<Nonce> session, String reason) implements Event {
+        public RemoteFailed(String reason) {
+            this(Optional.empty(), reason);
+        }
+    }
 
     /// The local disk failed a request or did not answer it in time.
     ///
     /// @param flush whether the request was a flush, so that completed writes may be lost
     record DiskFailed(String reason, boolean flush) implements Event {}
 
-    /// The resync has reached the end of the disk.
-    record Copied() implements Event {}
+    /// The resync of a session has reached the end of the disk.
+    record Copied(Nonce session) implements Event {}
 
     /// A secondary's buffers are more than 80 % full.
     record Filling() implements Event {}

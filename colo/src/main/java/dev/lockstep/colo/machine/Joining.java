@@ -216,7 +216,8 @@ final class Joining {
         t.node.diskIdentity = DiskIdentity.SAME;
         t.node.error = Optional.empty();
         t.heard();
-        t.node.operation = operation.at(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, session)));
+        t.node.operation =
+                operation.at(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, Member.PEER, session)));
     }
 
     private static void advance(Transition t, Operation.Joining operation) {
@@ -243,7 +244,7 @@ final class Joining {
                         !full ? "connected" : partial ? "partial resync" : "full resync");
                 t.act(new Action.OpenGuest());
                 if (full) {
-                    t.act(new Action.StartCopy());
+                    t.act(new Action.StartCopy(t.peer.session.orElseThrow(), Optional.empty()));
                 }
                 t.idle();
                 t.accept(operation.requester());

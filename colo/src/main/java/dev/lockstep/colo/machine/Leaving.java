@@ -23,6 +23,8 @@ final class Leaving {
     static void switchOver(Transition t, Requester requester, Order.Switchover order) {
         if (t.settings.supervised()) {
             t.reject(requester, "this pair runs a virtual machine; use `lockstep vm switchover`");
+        } else if (order.to().isPresent()) {
+            t.reject(requester, "the nodes of a pair have no names; omit --to");
         } else if (t.node.state != State.RUNNING) {
             t.reject(requester, "a switchover needs a running pair, and this node is " + t.node.state.label());
         } else {
@@ -136,7 +138,7 @@ final class Leaving {
                 t.node.operation = operation.at(
                         Stage.GROWING_PEER, t.send(new Message.Grow(resize.disk(), resize.bytes())), t.nanos);
             default -> {
-                if (t.policy.handsOverAtStop(t.settings)) {
+                if (t.policy().handsOverAtStop(t.settings)) {
                     long call = t.send(Message.TakeOver.from(t.record()));
                     t.node.operation = operation.at(Stage.HANDING_OVER, call, t.nanos);
                 } else {
@@ -203,8 +205,8 @@ final class Leaving {
         return true;
     }
 
-    /// Completes a stop that waits for the secondary to take over, and returns whether there was one. The new primary's
-    /// first request can overtake its reply.
+    /// Completes a stop that waits for the secondary to take over, and returns whether there was one. The new
+    /// primary's first request can overtake its reply.
     static boolean endsWithHandover(Transition t) {
         if (t.node.operation instanceof Operation.Leaving operation && operation.stage() == Stage.HANDING_OVER) {
             exit(t, operation.requester());

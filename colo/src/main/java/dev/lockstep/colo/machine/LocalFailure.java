@@ -52,6 +52,8 @@ final class LocalFailure {
             t.node.lostUnflushedWrites |= failed.flush();
         } else if (mayHandOver(t)) {
             handOver(t, reason);
+        } else if (t.node.hasMembers()) {
+            t.node.members.values().forEach(member -> MemberSession.lose(t, member, reason));
         } else if (t.node.state == State.SYNCING) {
             PrimarySide.lost(t, reason);
         }
@@ -61,14 +63,15 @@ final class LocalFailure {
     /// the session for a switchover or a resize, and neither node serves.
     private static boolean mayHandOver(Transition t) {
         return t.node.hasSuccessor()
-                || (t.node.operation instanceof Operation.Leaving leaving
+                || (!t.node.hasMembers()
+                        && t.node.operation instanceof Operation.Leaving leaving
                         && leaving.stage() == Operation.Leaving.Stage.STORING
                         && !(leaving.order() instanceof Order.Quit));
     }
 
     private static void handOver(Transition t, String reason) {
         t.warn(reason + "; handing the primary role to the secondary");
-        t.policy.handOver(t, reason);
+        t.policy().handOver(t, reason);
     }
 
     /// Stops the node from serving: without its state file it can promise nothing.
@@ -96,8 +99,9 @@ final class LocalFailure {
         t.node.error = Optional.of(reason);
         t.degradeTo(State.FAILED, reason);
         if (t.node.role == Role.PRIMARY) {
-            t.act(new Action.FailRemote(reason));
+            t.act(new Action.FailRemote(Optional.empty(), reason));
         }
+        MemberPrimary.end(t, reason);
         t.peer.session = Optional.empty();
         t.peer.connected = false;
         t.peer.outdateNotice = Optional.empty();

@@ -51,7 +51,8 @@ final class LossMarking {
         }
     }
 
-    private static void branch(Transition t) {
+    /// Stores a new generation, which is marked with the loss.
+    static void branch(Transition t) {
         long _ = t.store(t.record().of(t.branch(t.random())).opened());
     }
 

@@ -21,6 +21,16 @@ public final class Machine {
             boolean force,
             Nonce incarnation,
             StepInput input) {
+        if (stored.enrolment().flatMap(Enrolment::membership).isPresent()
+                || settings.members().self().isPresent()) {
+            // Only the membership record makes a member the primary.
+            State state = decision instanceof StartDecision.Follow follow ? follow.state() : State.WAITING;
+            Transition t = new Transition(
+                    new ReplicaState(settings, incarnation, Role.SECONDARY, state, stored, input.nanos()), input);
+            MembershipUpdates.listMembers(t);
+            startSecondary(t, force);
+            return t.end();
+        }
         Role role = decision instanceof StartDecision.Follow ? Role.SECONDARY : Role.PRIMARY;
         State state = switch (decision) {
             case StartDecision.Follow follow -> follow.state();
@@ -45,10 +55,10 @@ public final class Machine {
         t.node.hasPreSyncSnapshot = stored.filter(it -> it.standing() == Standing.INCONSISTENT && !it.volatileBuffers())
                 .isPresent();
         if (stored.filter(it -> it.role() == Role.PRIMARY).isPresent()) {
-            t.policy.startFormerPrimary(t);
+            t.policy().startFormerPrimary(t);
         }
         t.ready();
-        t.policy.awaitPrimary(t);
+        t.policy().awaitPrimary(t);
     }
 
     private static void startPromoted(Transition t) {
@@ -61,7 +71,7 @@ public final class Machine {
         } else {
             // A crash may have come between the record and the release of the buffers.
             t.act(new Action.DropBuffers());
-            t.policy.resumeAlone(t);
+            t.policy().resumeAlone(t);
         }
     }
 
@@ -73,7 +83,9 @@ public final class Machine {
         for (int left = t.node.deferred.size(); left > 0 && t.node.isIdle(); left--) {
             handle(t, t.takeDeferred());
         }
-        if (event instanceof Event.Clock) {
+        if (t.node.hasMembers()) {
+            MemberPrimary.proceed(t);
+        } else if (event instanceof Event.Clock) {
             LossMarking.afterClock(t);
         }
         VolumeOwnership.replicate(t);
@@ -84,6 +96,7 @@ public final class Machine {
         if (event instanceof Event.Stored stored) {
             t.node.durable = Optional.of(stored.record());
             VolumeOwnership.stored(t.node, stored.ticket());
+            t.node.recording.stored(stored.ticket());
         }
         if (event instanceof Event.Clients(boolean present)) {
             t.node.hasClients = present;
@@ -97,7 +110,7 @@ public final class Machine {
         } else if (!LocalFailure.handle(t, event)
                 && !VolumeOwnership.handle(t, event)
                 && !StandbyGuest.handle(t, event)
-                && !t.policy.handle(t, event)
+                && !t.policy().handle(t, event)
                 && !Demotion.handle(t, event)
                 && !Promotion.handle(t, event)
                 && !Joining.handle(t, event)
@@ -130,6 +143,7 @@ public final class Machine {
                     case Event.Done done -> done.ticket() == ticket;
                     case Event.Stored stored -> stored.ticket() == ticket;
                     case Event.Failed failed -> failed.ticket() == ticket;
+                    case Event.MembershipReplaced replaced -> replaced.ticket() == ticket;
                     case Event.Replied replied -> replied.call() == ticket;
                     case Event.Refused refused -> refused.call() == ticket;
                     case Event.Unreachable unreachable -> unreachable.call() == ticket;

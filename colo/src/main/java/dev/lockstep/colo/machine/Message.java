@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import java.util.Optional;
+import java.util.Set;
 
 /// The requests and replies between the two nodes.
 ///
@@ -33,19 +34,39 @@ public sealed interface Message {
     /// @param diverged the secondary's write-intent bitmap, which the runtime of the asking node has merged
     ///     into its own before the reply reaches the machine
     /// @param details empty if the secondary runs a release without modes
+    /// @param view empty in a pair
     record Known(
             Optional<DurableRecord> record,
             Nonce incarnation,
             boolean allowOverwrite,
             boolean sameDisk,
             Optional<Diverged> diverged,
-            Optional<Details> details)
+            Optional<Details> details,
+            Optional<View> view)
             implements Reply {
+        /// Creates the reply of a pair's node.
+        public Known(
+                Optional<DurableRecord> record,
+                Nonce incarnation,
+                boolean allowOverwrite,
+                boolean sameDisk,
+                Optional<Diverged> diverged,
+                Optional<Details> details) {
+            this(record, incarnation, allowOverwrite, sameDisk, diverged, details, Optional.empty());
+        }
+
         /// Returns this reply with the content of the write-intent bitmap.
         public Known with(Optional<Diverged> bitmap) {
-            return new Known(record, incarnation, allowOverwrite, sameDisk, bitmap, details);
+            return new Known(record, incarnation, allowOverwrite, sameDisk, bitmap, details, view);
         }
     }
+
+    /// The part of [Known] that a member adds.
+    ///
+    /// @param hearsPrimary whether the member is connected to a primary
+    /// @param working whether its disk works
+    /// @param sweep the number of its last sweep; -1 if it has no bitmap
+    record View(Enrolment enrolment, boolean hearsPrimary, boolean working, long sweep) {}
 
     /// The part of [Known] that releases with modes add.
     ///
@@ -64,17 +85,60 @@ public sealed interface Message {
     /// @param incarnation the process of the secondary that the decision was made for
     /// @param before the primary's record that the decision was made on
     /// @param identity what both nodes store
+    /// @param admission empty in a pair
     record Join(
             Nonce session,
             Nonce incarnation,
             Optional<DurableRecord> before,
             SyncMode sync,
             boolean force,
-            Identity identity)
-            implements Request {}
+            Identity identity,
+            Optional<Admission> admission)
+            implements Request {
+        /// Creates the request of a pair's primary.
+        public Join(
+                Nonce session,
+                Nonce incarnation,
+                Optional<DurableRecord> before,
+                SyncMode sync,
+                boolean force,
+                Identity identity) {
+            this(session, incarnation, before, sync, force, identity, Optional.empty());
+        }
+    }
+
+    /// The part of a [Join] that the primary of a volume with members adds.
+    ///
+    /// @param membership the record that names the sender as the primary
+    /// @param member the receiver's name
+    /// @param sweep the number of the primary's last sweep
+    /// @param survivor whether the receiver has every acknowledged write, and so stays promotable during its resync
+    record Admission(Membership membership, String member, long sweep, boolean survivor) {}
 
     /// The target is open for the session.
-    record Joined(Nonce session) implements Reply {}
+    ///
+    /// @param marks a member's write-intent bitmap, which its runtime adds to the reply
+    record Joined(Nonce session, Optional<Diverged> marks) implements Reply {
+        public Joined(Nonce session) {
+            this(session, Optional.empty());
+        }
+    }
+
+    /// Notifies a member that every earlier write is durable on all members. See [dev.lockstep.colo.machine.Sweep].
+    record SweepMarks(Nonce session, long sweep) implements Request {}
+
+    /// Asks a member to become the primary. The sender has stopped serving under this record.
+    ///
+    /// @param equal the members whose disks are equal to the sender's, and the sender if it stays
+    record HandOver(Membership membership, Set<String> equal) implements Request {}
+
+    /// Gives the secondary of a pair its name as a member, answered by [Named].
+    record Name(Nonce session, String name) implements Request {}
+
+    /// The secondary has stored its name.
+    ///
+    /// @param primary the primary as the secondary reaches it
+    record Named(Member primary) implements Reply {}
 
     /// Makes everything written so far the checkpoint `epoch`, and ends a resync. Answered by [Checkpointed].
     ///

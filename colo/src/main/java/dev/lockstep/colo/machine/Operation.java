@@ -176,6 +176,39 @@ sealed interface Operation {
     /// Primary with a fixed role: waits for the secondary to take over, and then exits.
     record Resigning(long ticket) implements Operation {}
 
+    /// Primary of a pair: gives the volume a membership record. The secondary stores its name in the stage `STORING`.
+    ///
+    /// @param order what the operator asked for
+    /// @param first the record, once both names are known
+    record Converting(
+            Converting.Stage stage, long ticket, Requester requester, Order.Change order, Optional<Membership> first)
+            implements Operation {
+        enum Stage {
+            /// Waits for the secondary to store its name.
+            NAMING,
+            /// Stores this node's name.
+            STORING,
+            /// Waits for the arbiter.
+            RECORDING
+        }
+
+        Converting at(Converting.Stage next, long nextTicket) {
+            return new Converting(next, nextTicket, requester, order, first);
+        }
+    }
+
+    /// Member: clears the marks of regions that all members have.
+    record Sweeping(Sweeping.Stage stage, long ticket, Requester requester) implements Operation {
+        enum Stage {
+            /// Primary: flushes all members.
+            FLUSHING,
+            /// Stores the number of the sweep.
+            STORING,
+            /// Clears the marks.
+            CLEARING
+        }
+    }
+
     /// Secondary: stops.
     record Stopping(long ticket, Requester requester) implements Operation {}
 

@@ -1,5 +1,8 @@
 package dev.lockstep.colo.machine;
 
+import java.util.Optional;
+import java.util.Set;
+
 /// A command of an operator, a manager or a client.
 ///
 /// @hidden
@@ -17,7 +20,33 @@ public sealed interface Order {
     record Resync(boolean force) implements Order {}
 
     /// Swaps the roles of a running pair.
-    record Switchover() implements Order {}
+    ///
+    /// @param to the member that becomes the primary; empty for any that is in sync
+    record Switchover(Optional<String> to) implements Order {
+        public Switchover() {
+            this(Optional.empty());
+        }
+    }
+
+    /// A change of the membership record. Repeating one has no effect.
+    sealed interface Change extends Order {}
+
+    /// Adds a member. A pair gets a membership record first.
+    record AddMember(Member member) implements Change {}
+
+    /// Gives a pair a membership record with its two nodes.
+    record Convert() implements Change {}
+
+    /// Removes a member.
+    ///
+    /// @param force whether writes may have to wait afterwards
+    record RemoveMember(String name, boolean force) implements Change {}
+
+    /// Sets [Membership#minReplicas].
+    record SetMinReplicas(int count) implements Change {}
+
+    /// Sets [Membership#writers].
+    record SetWriters(Set<String> hosts) implements Change {}
 
     /// Grows a disk on both nodes.
     ///

@@ -4,7 +4,7 @@ import java.util.Optional;
 
 /// What a node knows about one peer. It is part of a [ReplicaState], and changes only on the copy that a
 /// [Transition] owns.
-final class PeerState implements Cloneable {
+sealed class PeerState implements Cloneable permits MemberState {
     /// A request to the peer that is repeated until it is answered, beside any [Operation].
     ///
     /// @param call the number of the attempt in flight; 0 between attempts
@@ -26,6 +26,9 @@ final class PeerState implements Cloneable {
 
     /// A [Message.TakeOver] in flight, and the party that waits for its outcome.
     record Handover(long call, Requester requester) {}
+
+    /// The peer's name among the members; [Member#PEER] in a pair, and for a secondary's primary.
+    String name = Member.PEER;
 
     /// The session that the target is open for (secondary) or that writes go through (primary).
     Optional<Nonce> session = Optional.empty();
@@ -51,8 +54,15 @@ final class PeerState implements Cloneable {
     /// Primary: whether the secondary's release records the volume's owner.
     boolean tracksOwner;
 
+    /// Primary: the ownership that the secondary of this session has confirmed.
+    Optional<Ownership> replicatedOwner = Optional.empty();
+
+    /// Primary: the number of the [Message.SetOwner] in flight, or 0.
+    long ownerCall;
+
     /// Primary: the baseline of the write-intent bitmap, which covers everything that the peer lacks. It is the
     /// generation in which the peer last held everything, or that of an unfinished resync, [Nonce#inverted].
+    /// A member has the baseline of its last sweep here, in either role; see [Sweep].
     Optional<Nonce> lastSynced = Optional.empty();
 
     /// Primary: how full the secondary's buffers were at its last heartbeat.
@@ -74,6 +84,24 @@ final class PeerState implements Cloneable {
 
     /// Whether both disks are known to have writes that the other lacks.
     boolean splitBrain;
+
+    /// Records a heartbeat or another message of the peer.
+    void heard(long nanos) {
+        connected = true;
+        everHeard = true;
+        heardNanos = nanos;
+    }
+
+    /// Returns when the peer was last heard; empty if it never was.
+    Optional<Long> lastHeard() {
+        return everHeard ? Optional.of(heardNanos) : Optional.empty();
+    }
+
+    /// Primary: whether the peer cannot have been promoted at a time, because it has confirmed a recent heartbeat.
+    boolean grantsLease(long nanos, Settings settings) {
+        return session.isPresent()
+                && nanos - confirmedNanos < Math.min(settings.heartbeatTimeoutNanos(), heartbeatTimeoutNanos);
+    }
 
     PeerState copy() {
         try {

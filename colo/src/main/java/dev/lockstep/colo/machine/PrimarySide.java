@@ -24,9 +24,10 @@ final class PrimarySide {
             case Event.Confirmed(Nonce session, long sentNanos)
             when isCurrent(t, session) -> t.peer.confirmedNanos = sentNanos;
             case Event.Buffered(Nonce session, BufferUse use) when isCurrent(t, session) -> Checkpoint.buffered(t, use);
-            case Event.LinkLost(String reason) -> lost(t, reason);
+            case Event.LinkLost(Optional<Nonce> session, String reason)
+            when session.isEmpty() || session.equals(t.peer.session) -> lost(t, reason);
             // A secondary closes the target's connection before it answers the request to leave.
-            case Event.RemoteFailed(String reason) when !isLeaving(t) -> lost(t, reason);
+            case Event.RemoteFailed(var _, String reason) when !isLeaving(t) -> lost(t, reason);
             case Event.GrantRead(Claim.Grant grant) -> UnusedGrant.settle(t, grant);
             case Event.Copied _ -> Checkpoint.endResync(t);
             case Event.PeerRequest request -> answer(t, new Requester.Peer(request.call()), request);
@@ -78,6 +79,8 @@ final class PrimarySide {
         }
         if (t.node.operation instanceof Operation.Checkpointing operation) {
             Checkpoint.abandon(t, operation, reason);
+        } else if (t.node.operation instanceof Operation.Converting operation) {
+            t.reject(operation.requester(), "the secondary was lost: " + reason);
         }
         t.idle();
         return true;
@@ -105,7 +108,7 @@ final class PrimarySide {
         t.peer.session = Optional.empty();
         t.peer.connected = false;
         t.peer.buffers = Optional.empty();
-        t.act(new Action.FailRemote(reason));
+        t.act(new Action.FailRemote(Optional.empty(), reason));
     }
 
     /// Continues without the peer, after asking the arbiter if there is one.
@@ -120,7 +123,7 @@ final class PrimarySide {
 
     private static void unclaimed(Transition t, Event.Failed failed) {
         if (failed.source() == Event.FailureSource.PEER_PROMOTED) {
-            t.policy.depose(t, failed.reason());
+            t.policy().depose(t, failed.reason());
         } else {
             t.report("the guest's requests are held: " + failed.reason());
             t.act(new Action.OpenGuest());
@@ -220,7 +223,7 @@ final class PrimarySide {
                 && t.node.holdsWrites()
                 && t.sharesHistory();
         if (yields) {
-            t.policy.depose(t, "the peer was promoted while this node waited for it");
+            t.policy().depose(t, "the peer was promoted while this node waited for it");
         }
         return yields;
     }
@@ -241,7 +244,7 @@ final class PrimarySide {
                     t.reject(requester, "the former primary has stopped");
                     return;
                 }
-                t.policy.depose(t, "the peer has been promoted");
+                t.policy().depose(t, "the peer has been promoted");
                 if (t.node.role == Role.SECONDARY) {
                     t.defer(event);
                 } else {
@@ -288,6 +291,7 @@ final class PrimarySide {
             case Order.Switchover order -> Leaving.switchOver(t, requester, order);
             case Order.Resize order -> Leaving.resize(t, requester, order);
             case Order.Quit order -> Leaving.stop(t, requester, order);
+            case Order.Change _ -> t.reject(requester, Conversion.NEEDS);
             case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
         }
     }

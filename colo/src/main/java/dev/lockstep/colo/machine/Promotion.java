@@ -17,6 +17,10 @@ final class Promotion {
 
     /// Begins a failover that an operator has ordered.
     static void begin(Transition t, Requester requester, Order.Failover order) {
+        if (t.node.hasMembers()) {
+            Election.order(t, requester, order);
+            return;
+        }
 
         Optional<String> refusal = refusal(t.node, order);
         if (refusal.isPresent()) {
@@ -160,7 +164,8 @@ final class Promotion {
         return operation.stage() == Stage.FENCING && operation.plan().to() == FailoverTo.CHECKPOINT;
     }
 
-    private static void fence(Transition t, Promoting operation) {
+    /// Continues a promotion that the arbiter has granted, or that needs no grant.
+    static void fence(Transition t, Promoting operation) {
         t.node.operation = operation.at(Stage.FENCING, SecondarySide.fence(t, "promotion"));
     }
 
@@ -187,6 +192,10 @@ final class Promotion {
             t.act(new Action.OpenGuest());
             t.abort("this node's guest has written since the checkpoint, and a failover to the latest write would drop"
                     + " those writes; fail over to the checkpoint, or pass --force");
+            return;
+        }
+        if (t.node.hasMembers()) {
+            t.node.operation = operation.at(Stage.STORING, Election.storePromotion(t, operation.plan()));
             return;
         }
         branch(
@@ -247,7 +256,9 @@ final class Promotion {
         t.node.error = Optional.empty();
 
         t.accept(operation.requester());
-        if (plan.to() == FailoverTo.CHECKPOINT) {
+        if (t.node.hasMembers()) {
+            MemberPrimary.begin(t);
+        } else if (plan.to() == FailoverTo.CHECKPOINT) {
             t.become(State.FAILING_OVER, target);
             commit(t);
         } else if (plan.trigger() == Trigger.SWITCHOVER) {

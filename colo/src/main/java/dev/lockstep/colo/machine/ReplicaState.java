@@ -1,12 +1,15 @@
 package dev.lockstep.colo.machine;
 
+import java.util.Collection;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 
 /// The whole state of one node's state machine.
 ///
 /// A state that [Machine] has returned never changes, so any thread may read it. Each step changes a
-/// copy. All fields hold immutable values, except [#peer], which is copied with it.
+/// copy. All fields hold immutable values, except [#peer] and [#members], which are copied with it.
 ///
 /// @hidden
 public final class ReplicaState implements Cloneable {
@@ -78,16 +81,30 @@ public final class ReplicaState implements Cloneable {
     /// The ticket of the store that makes [#storedOwner] durable, or 0 if it is.
     long ownerStore;
 
-    /// Primary: the ownership that the secondary of this session has confirmed.
-    Optional<Ownership> replicatedOwner = Optional.empty();
-
-    /// Primary: the number of the [Message.SetOwner] in flight, or 0.
-    long ownerCall;
-
     /// Primary: the [Order.Acquire]s that wait for the store and for the secondary's confirmation.
     List<Long> ownerRequests = List.of();
 
+    /// The other node of a pair. For a member it is the session with its primary, while it is a secondary.
     PeerState peer = new PeerState();
+
+    /// This node's name as a member.
+    Optional<String> name;
+
+    /// The newest membership record that this node has seen.
+    Optional<Membership> membership;
+
+    /// The other members by name, in the order of the record.
+    Map<String, MemberState> members = Map.of();
+
+    /// The exchange of the membership record with the arbiter and the state file.
+    Recording recording;
+
+    /// Secondary with members: whether it has every acknowledged write, but may differ from its primary in others.
+    boolean reconciling;
+
+    /// Primary with members: how many sweeps are needed to clear the marks that it knows of.
+    int sweepsLeft;
+
     Operation operation = new Operation.Idle();
 
     /// The events that wait for the operation to end.
@@ -98,7 +115,7 @@ public final class ReplicaState implements Cloneable {
     /// When the last [Event.Clock] came.
     long tickedNanos;
 
-    /// When the last checkpoint began.
+    /// When the last checkpoint or sweep began.
     long checkpointNanos;
 
     long tickets;
@@ -115,6 +132,11 @@ public final class ReplicaState implements Cloneable {
         owner = stored.owner();
         markedBytesAtStart = stored.markedBytes();
         storedOwner = owner;
+        name = stored.enrolment()
+                .map(Enrolment::name)
+                .or(() -> settings.members().self());
+        membership = stored.enrolment().flatMap(Enrolment::membership);
+        recording = new Recording(membership);
         diskIdentity = record.isEmpty() ? DiskIdentity.SAME : stored.disk();
         tickedNanos = nanos;
         checkpointNanos = nanos;
@@ -127,6 +149,11 @@ public final class ReplicaState implements Cloneable {
         try {
             ReplicaState copy = (ReplicaState) clone();
             copy.peer = peer.copy();
+            copy.recording = recording.copy();
+            if (!members.isEmpty()) {
+                copy.members = new LinkedHashMap<>(members);
+                copy.members.replaceAll((_, member) -> member.copy());
+            }
             return copy;
         } catch (CloneNotSupportedException e) {
             throw new AssertionError(e);
@@ -138,7 +165,66 @@ public final class ReplicaState implements Cloneable {
     }
 
     RolePolicy policy() {
-        return RolePolicy.of(settings);
+        return hasMembers() ? MemberRole.POLICY : RolePolicy.of(settings);
+    }
+
+    /// Whether the volume has a membership record, or is configured to get one.
+    public boolean hasMembers() {
+        return membership.isPresent() || settings.members().self().isPresent();
+    }
+
+    public Optional<Membership> membership() {
+        return membership;
+    }
+
+    /// Returns this node's name as a member.
+    public Optional<String> name() {
+        return name;
+    }
+
+    /// Returns all members, from the record or else from the configuration; nothing for a pair.
+    public List<Member> memberList() {
+        return membership
+                .map(Membership::members)
+                .orElse(hasMembers() ? settings.members().members() : List.of());
+    }
+
+    /// Returns the state of every member; nothing for a pair.
+    public List<MemberStatus> members() {
+        return MemberStatus.of(this);
+    }
+
+    /// Returns the nodes that this one replicates to when it is the primary.
+    Collection<? extends PeerState> secondaries() {
+        return hasMembers() ? members.values() : List.of(peer);
+    }
+
+    /// Returns the sessions of a primary, each with the name of its member.
+    public Map<Nonce, String> sessions() {
+        Map<Nonce, String> sessions = new LinkedHashMap<>();
+        if (role == Role.PRIMARY) {
+            secondaries().forEach(it -> it.session.ifPresent(session -> sessions.put(session, it.name)));
+        }
+        return sessions;
+    }
+
+    /// Whether the disk of a primary's session is known to be equal to the primary's.
+    public boolean isInSync(Nonce session) {
+        return hasMembers()
+                ? members.values().stream().anyMatch(it -> it.isEqual() && it.session.equals(Optional.of(session)))
+                : state == State.RUNNING && peer.session.equals(Optional.of(session));
+    }
+
+    /// Returns what a volume with members waits for, as far as this node knows; empty if it can be written to.
+    public Optional<String> holdReason() {
+        if (!hasMembers()) {
+            return Optional.empty();
+        }
+        return role == Role.PRIMARY ? InSyncSet.holdReason(this) : Election.waitingFor(this);
+    }
+
+    Optional<Enrolment> enrolment() {
+        return name.map(it -> new Enrolment(it, membership));
     }
 
     public Role role() {
@@ -212,14 +298,15 @@ public final class ReplicaState implements Cloneable {
         return ReturnPath.fault(this);
     }
 
-    /// Whether the peer is in the session and was heard within the heartbeat time-out.
+    /// Whether the peer is in the session and was heard within the heartbeat time-out. For a primary with members: all
+    /// of them.
     public boolean isConnected() {
-        return peer.connected;
+        return role == Role.PRIMARY ? secondaries().stream().allMatch(it -> it.connected) : peer.connected;
     }
 
     /// Returns when the peer was last heard; empty if this process has never heard it.
     public Optional<Long> heardNanos() {
-        return peer.everHeard ? Optional.of(peer.heardNanos) : Optional.empty();
+        return peer.lastHeard();
     }
 
     public Standby standby() {
@@ -254,7 +341,9 @@ public final class ReplicaState implements Cloneable {
             case FAILING_OVER -> state == State.INCONSISTENT ? DiskState.INCONSISTENT : DiskState.CONSISTENT;
             case STALE -> DiskState.OUTDATED;
             case PAIRED, CHECKPOINTING, ALONE, PROMOTED, FOLLOWING ->
-                state == State.RUNNING ? DiskState.UP_TO_DATE : DiskState.CONSISTENT;
+                state == State.RUNNING
+                        ? DiskState.UP_TO_DATE
+                        : state == State.STALE ? DiskState.OUTDATED : DiskState.CONSISTENT;
         };
     }
 
@@ -263,19 +352,22 @@ public final class ReplicaState implements Cloneable {
         return diskFailure.isEmpty()
                 && switch (state) {
                     case RUNNING -> true;
-                    case WAITING -> record.isPresent() && !record.get().open();
+                    case WAITING -> record.isPresent() && !record.get().open() && !hasMembers();
                     case SYNCING, DEGRADED, FAILING_OVER, STALE, INCONSISTENT, FAILED -> false;
                 };
     }
 
     /// Whether a primary can hand its role to a secondary that has every acknowledged write.
     public boolean hasSuccessor() {
-        return role == Role.PRIMARY && state == State.RUNNING && policy().handsOver(settings);
+        return role == Role.PRIMARY
+                && (hasMembers() ? InSyncSet.hasOthers(this) : state == State.RUNNING && policy().handsOver(settings));
     }
 
     /// Whether a primary has lost its peer and may not acknowledge writes without it.
     public boolean holdsWrites() {
-        return role == Role.PRIMARY && state == State.DEGRADED && Acknowledgement.of(this) == Acknowledgement.HOLD;
+        return role == Role.PRIMARY
+                && (state == State.DEGRADED || (hasMembers() && state != State.FAILED))
+                && Acknowledgement.of(this).holds();
     }
 
     /// Whether a primary may answer a read at a time, because its peer cannot have been promoted yet.
@@ -287,18 +379,21 @@ public final class ReplicaState implements Cloneable {
         if (role != Role.PRIMARY || state == State.FAILED) {
             return false;
         }
+        if (hasMembers()) {
+            return InSyncSet.grantsLease(this, nanos);
+        }
         if (!settings.arbitrated()
                 || !(record.filter(DurableRecord::isShared).isPresent()
                         || durable.filter(DurableRecord::isShared).isPresent())) {
             return true;
         }
-        long lease = Math.min(settings.heartbeatTimeoutNanos(), peer.heartbeatTimeoutNanos);
-        return peer.session.isPresent() && nanos - peer.confirmedNanos < lease;
+        return peer.grantsLease(nanos, settings);
     }
 
     /// Whether a primary keeps its lease at the arbiter.
     public boolean keepsLease() {
         return role == Role.PRIMARY
+                && !hasMembers()
                 && record.isPresent()
                 && state != State.FAILED
                 && diskFailure.isEmpty()

@@ -2,7 +2,7 @@ package dev.lockstep.colo.machine;
 
 /// The decisions that depend on how a node gets its role. Every other class of the state machine treats all nodes
 /// alike.
-sealed interface RolePolicy permits AutomaticRole, FixedRole {
+sealed interface RolePolicy permits AutomaticRole, FixedRole, MemberRole {
     /// Returns the policy of a node.
     static RolePolicy of(Settings settings) {
         return settings.negotiates() ? AutomaticRole.POLICY : FixedRole.POLICY;

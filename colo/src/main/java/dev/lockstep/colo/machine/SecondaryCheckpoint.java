@@ -122,6 +122,7 @@ final class SecondaryCheckpoint {
         t.act(new Action.OpenGuest());
         t.node.guestWrote = false;
         t.node.hasPreSyncSnapshot = false;
+        t.node.reconciling = false;
         t.idle();
         switch (operation.kind()) {
             case ORDERED, WITH_MEMORY, END_OF_RESYNC -> SecondarySide.updateState(t, "the resync is complete");

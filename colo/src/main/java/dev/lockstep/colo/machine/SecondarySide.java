@@ -19,18 +19,19 @@ final class SecondarySide {
                 if (t.heartbeatExpires()) {
                     disconnect(t, t.silence("primary"));
                 }
-                t.policy.awaitPrimary(t);
+                t.policy().awaitPrimary(t);
             }
             case Event.Heard(Nonce session)
             when t.peer.session.equals(Optional.of(session)) -> {
                 t.heard();
                 updateState(t, "the primary's heartbeat is back");
             }
-            case Event.LinkLost(String reason) -> disconnect(t, reason);
+            case Event.LinkLost(Optional<Nonce> session, String reason)
+            when session.isEmpty() || session.equals(t.peer.session) -> disconnect(t, reason);
             case Event.PeerRequest request -> answer(t, request);
             case Event.OperatorCommand command -> execute(t, command);
             case Event.GuestWrote _ -> t.node.guestWrote = true;
-            case Event.RemoteFailed(String reason)
+            case Event.RemoteFailed(var _, String reason)
             when t.peer.session.isPresent() -> {
                 t.report(reason);
                 dropSnapshot(t, event);
@@ -59,7 +60,7 @@ final class SecondarySide {
     private static Optional<State> withoutPrimary(Transition t) {
         return switch (t.node.state) {
             case RUNNING -> Optional.of(State.DEGRADED);
-            case SYNCING -> Optional.of(State.INCONSISTENT);
+            case SYNCING -> Optional.of(t.node.reconciling ? State.DEGRADED : State.INCONSISTENT);
             case WAITING, DEGRADED, FAILING_OVER, STALE, INCONSISTENT, FAILED -> Optional.empty();
         };
     }
@@ -68,7 +69,7 @@ final class SecondarySide {
     static void updateState(Transition t, String reason) {
         boolean inconsistent = t.record().standing() == Standing.INCONSISTENT;
         if (t.peer.connected) {
-            t.become(inconsistent ? State.SYNCING : State.RUNNING, reason);
+            t.become(inconsistent || t.node.reconciling ? State.SYNCING : State.RUNNING, reason);
         } else {
             t.become(inconsistent ? State.INCONSISTENT : State.DEGRADED, reason);
         }
@@ -152,13 +153,18 @@ final class SecondarySide {
             }
             case Message.TakeOver message -> Promotion.takeOver(t, requester, message);
             case Message.Grow message -> grow(t, requester, message);
+            case Message.SweepMarks message -> Sweep.accept(t, requester, message);
+            case Message.HandOver message -> Election.takeOver(t, requester, message);
+            case Message.Name message -> Conversion.accept(t, requester, message);
             case Message.SetOwner _ -> throw new IllegalStateException("ownership is handled in every role");
         }
     }
 
     private static Message.Known known(Transition t) {
         ReplicaState node = t.node;
-        boolean upToDate = Promotion.dataObstacle(node, FailoverTo.LATEST).isEmpty();
+        boolean upToDate = node.hasMembers()
+                ? Election.hasAllWrites(node)
+                : Promotion.dataObstacle(node, FailoverTo.LATEST).isEmpty();
         boolean wantsRole = upToDate && (node.standby == Standby.READY || node.forwardsClients());
         Message.Details details = new Message.Details(
                 t.settings.mode(), t.settings.heartbeatTimeoutNanos(), node.owner, wantsRole, upToDate);
@@ -168,7 +174,11 @@ final class SecondarySide {
                 node.allowOverwrite,
                 node.knowsDisk(),
                 Optional.empty(),
-                Optional.of(details));
+                Optional.of(details),
+                node.enrolment()
+                        .filter(_ -> node.hasMembers())
+                        .map(it ->
+                                new Message.View(it, t.peer.connected, node.diskFailure.isEmpty(), Sweep.last(node))));
     }
 
     /// Begins to store that the primary has continued alone.
@@ -258,7 +268,7 @@ final class SecondarySide {
             case Order.Failover order -> Promotion.begin(t, requester, order);
             case Order.Checkpoint _ -> SecondaryCheckpoint.beginLocal(t, requester);
             case Order.GoAlone _ -> t.reject(requester, "this node is the secondary; fail over to promote it");
-            case Order.Resync _, Order.Switchover _, Order.Resize _ ->
+            case Order.Resync _, Order.Switchover _, Order.Resize _, Order.Change _ ->
                 t.reject(requester, "this node is the secondary; run the command on the primary");
             case Order.Quit order
             when t.node.state == State.RUNNING && t.nanos - order.latestNanos() < 0 -> t.defer(command);
@@ -277,6 +287,12 @@ final class SecondarySide {
             case Operation.Outdating operation -> outdate(t, operation);
             case Operation.DroppingSnapshot operation -> dropSnapshot(t, operation);
             case Operation.Growing operation -> grow(t, operation);
+            case Operation.Stopping operation
+            when t.node.membership.isPresent()
+                    && Election.hasAllWrites(t.node)
+                    && t.record().open() ->
+                // The disk is flushed, so the member still has every write of its session after a restart.
+                t.node.operation = new Operation.Stopping(t.store(t.record().closed()), operation.requester());
             case Operation.Stopping operation -> {
                 t.accept(operation.requester());
                 t.act(new Action.Exit(Optional.empty()));

@@ -19,7 +19,40 @@ public record Settings(
         Buffers buffers,
         Checkpoints checkpoints,
         boolean arbitrated,
-        boolean supervised) {
+        boolean supervised,
+        MemberSettings members) {
+
+    /// Creates the settings of a pair that cannot gain members.
+    public Settings(
+            ModeChoice mode,
+            OnPeerLoss onPeerLoss,
+            boolean rejoins,
+            boolean negotiates,
+            long ioTimeoutNanos,
+            long heartbeatTimeoutNanos,
+            Buffers buffers,
+            Checkpoints checkpoints,
+            boolean arbitrated,
+            boolean supervised) {
+        this(
+                mode,
+                onPeerLoss,
+                rejoins,
+                negotiates,
+                ioTimeoutNanos,
+                heartbeatTimeoutNanos,
+                buffers,
+                checkpoints,
+                arbitrated,
+                supervised,
+                MemberSettings.NONE);
+    }
+
+    /// Returns the configured value for [Membership#minReplicas]; 0 if there is none.
+    int minReplicas() {
+        return onPeerLoss == OnPeerLoss.STOP ? Membership.ALL : members.minReplicas();
+    }
+
     /// The checkpoint buffers that the node has as a secondary.
     public enum Buffers {
         /// There are none.

@@ -15,7 +15,18 @@ public record StoredState(
         DiskIdentity disk,
         Optional<Nonce> lastSynced,
         long markedBytes,
-        Optional<Ownership> owner) {
+        Optional<Ownership> owner,
+        Optional<Enrolment> enrolment) {
+    /// Creates the state of a pair's node.
+    public StoredState(
+            Optional<DurableRecord> record,
+            DiskIdentity disk,
+            Optional<Nonce> lastSynced,
+            long markedBytes,
+            Optional<Ownership> owner) {
+        this(record, disk, lastSynced, markedBytes, owner, Optional.empty());
+    }
+
     /// Creates the state of a volume that has no owner.
     public StoredState(Optional<DurableRecord> record, DiskIdentity disk, Optional<Nonce> lastSynced) {
         this(record, disk, lastSynced, 0, Optional.empty());

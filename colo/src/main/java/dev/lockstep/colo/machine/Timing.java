@@ -29,5 +29,8 @@ public final class Timing {
     /// The time between the loss of a peer and the first automatic resync.
     static final long REJOIN_NANOS = 5 * RETRY_NANOS;
 
+    /// The interval between two sweeps of the members' write-intent bitmaps.
+    public static final long SWEEP_NANOS = 10_000 * MILLI;
+
     private Timing() {}
 }

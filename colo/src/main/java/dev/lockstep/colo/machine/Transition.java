@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.LongFunction;
@@ -17,7 +18,7 @@ final class Transition {
     final ReplicaState node;
     final PeerState peer;
     final Settings settings;
-    final RolePolicy policy;
+
     final long nanos;
 
     private final List<Action> actions = new ArrayList<>();
@@ -29,9 +30,23 @@ final class Transition {
         node = before.copy();
         peer = node.peer;
         settings = node.settings;
-        policy = node.policy();
+
         nanos = input.nanos();
         random = input.random();
+    }
+
+    RolePolicy policy() {
+        return node.policy();
+    }
+
+    /// Returns the membership record of a node that has one.
+    Membership membership() {
+        return node.membership.orElseThrow();
+    }
+
+    /// Returns the name of a node that is a member.
+    String name() {
+        return node.name.orElseThrow();
     }
 
     Step end() {
@@ -84,7 +99,12 @@ final class Transition {
 
     /// Sends a request to the peer, and returns the number of the call.
     long send(Message.Request request) {
-        return start(call -> new Action.Send(call, request));
+        return send(peer.name, request);
+    }
+
+    /// Sends a request to a member, and returns the number of the call.
+    long send(String member, Message.Request request) {
+        return start(call -> new Action.Send(call, member, request));
     }
 
     /// Holds the guest's requests and starts to drain them.
@@ -104,7 +124,9 @@ final class Transition {
     long store(DurableRecord next) {
         LossMarking.storing(node, next);
         node.record = Optional.of(next);
-        long ticket = start(it -> new Action.Store(it, next, peer.lastSynced, node.diskIdentity, node.owner));
+        long ticket = start(
+                it -> new Action.Store(it, next, peer.lastSynced, node.diskIdentity, node.owner, node.enrolment()));
+        node.recording.storing(node.membership, ticket);
         VolumeOwnership.storing(node, ticket);
         return ticket;
     }
@@ -129,7 +151,7 @@ final class Transition {
         if (next == node.state) {
             return;
         }
-        if (!node.state.mayBecome(next)) {
+        if (!node.hasMembers() && !node.state.mayBecome(next)) {
             throw new IllegalStateException("%s may not become %s (%s)".formatted(node.state, next, reason));
         }
         act(new Action.Changed(node.state, next, reason, node.epoch(), alarming));
@@ -145,6 +167,7 @@ final class Transition {
         node.hadGuest = false;
         node.guestWrote = false;
         node.hasPreSyncSnapshot = false;
+        node.reconciling = false;
         peer.outdateNotice = Optional.empty();
         peer.probe = PeerState.Attempt.waiting(nanos - Timing.PROBE_NANOS);
         peer.resumeFailed = false;
@@ -238,22 +261,29 @@ final class Transition {
 
     /// Records a heartbeat or another message of the peer.
     void heard() {
-        peer.connected = true;
-        peer.everHeard = true;
-        peer.heardNanos = nanos;
+        peer.heard(nanos);
     }
 
     /// Records a clock event, and returns whether the heartbeat time-out has just expired.
     boolean heartbeatExpires() {
+        return !expiredHeartbeats(List.of(peer)).isEmpty();
+    }
+
+    /// Records a clock event, and returns the peers whose heartbeat time-out has just expired.
+    <P extends PeerState> List<P> expiredHeartbeats(Collection<P> peers) {
         boolean paused = nanos - node.tickedNanos > Timing.LATE_NANOS;
         node.tickedNanos = nanos;
-        if (!peer.connected || peer.session.isEmpty()) {
-            return false;
+        List<P> expired = new ArrayList<>();
+        for (P other : peers) {
+            if (other.connected && other.session.isPresent()) {
+                if (paused) {
+                    other.heardNanos = nanos;
+                } else if (nanos - other.heardNanos > settings.heartbeatTimeoutNanos()) {
+                    expired.add(other);
+                }
+            }
         }
-        if (paused) {
-            peer.heardNanos = nanos;
-        }
-        return silentNanos() > settings.heartbeatTimeoutNanos();
+        return expired;
     }
 
     long silentNanos() {

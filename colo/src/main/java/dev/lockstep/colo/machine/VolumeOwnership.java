@@ -28,22 +28,32 @@ final class VolumeOwnership {
             } else {
                 t.reject(new Requester.Peer(call), SecondarySide.SESSION_OVER);
             }
-        } else if (Machine.ends(t.node.ownerCall, event)) {
-            t.node.ownerCall = 0;
-            // The session that a leaving primary has ended needs no owner.
-            Machine.failure(event)
-                    .filter(_ -> !(t.node.operation instanceof Operation.Leaving))
-                    .ifPresent(reason ->
-                            PrimarySide.lost(t, "the secondary did not record the volume's owner: " + reason));
         } else {
+            return t.node.secondaries().stream().anyMatch(peer -> confirms(t, peer, event));
+        }
+        return true;
+    }
+
+    /// Handles the outcome of a secondary's [Message.SetOwner], and returns whether the event was that.
+    private static boolean confirms(Transition t, PeerState peer, Event event) {
+        if (!Machine.ends(peer.ownerCall, event)) {
             return false;
+        }
+        peer.ownerCall = 0;
+        Optional<String> failure =
+                Machine.failure(event).map(reason -> "the secondary did not record the volume's owner: " + reason);
+        if (peer instanceof MemberState member) {
+            failure.ifPresent(reason -> MemberSession.lose(t, member, reason));
+        } else if (!(t.node.operation instanceof Operation.Leaving)) {
+            // The session that a leaving primary has ended needs no owner.
+            failure.ifPresent(reason -> PrimarySide.lost(t, reason));
         }
         return true;
     }
 
     private static void acquire(Transition t, long request, Order.Acquire order) {
         Requester requester = new Requester.Operator(request);
-        if (Acknowledgement.of(t.node) == Acknowledgement.HOLD) {
+        if (Acknowledgement.of(t.node).holds()) {
             t.reject(requester, "this node does not serve the volume");
             return;
         }
@@ -64,11 +74,11 @@ final class VolumeOwnership {
                 Stream.concat(t.node.ownerRequests.stream(), Stream.of(request)).toList();
     }
 
-    /// Whether the secondary of the session has yet to confirm the owner.
-    static boolean isPending(Transition t) {
-        return t.peer.session.isPresent()
-                && t.peer.tracksOwner
-                && (t.node.ownerCall != 0 || !t.node.owner.equals(t.node.replicatedOwner));
+    /// Whether the secondary of a session has yet to confirm the owner.
+    static boolean isPending(Transition t, PeerState peer) {
+        return peer.session.isPresent()
+                && peer.tracksOwner
+                && (peer.ownerCall != 0 || !t.node.owner.equals(peer.replicatedOwner));
     }
 
     /// Notes that a store, which includes the owner, has begun.
@@ -91,22 +101,27 @@ final class VolumeOwnership {
     static void replicate(Transition t) {
         if (!t.node.ownerRequests.isEmpty()
                 && !t.node.owner.equals(t.node.storedOwner)
-                && Acknowledgement.of(t.node) != Acknowledgement.HOLD) {
+                && !Acknowledgement.of(t.node).holds()) {
             long _ = t.store(t.record());
         }
-        if (t.node.role != Role.PRIMARY || t.peer.session.isEmpty()) {
-            t.node.ownerCall = 0;
-            t.node.replicatedOwner = Optional.empty();
-        }
-        if (t.node.role == Role.PRIMARY && isPending(t)) {
-            if (t.node.ownerCall == 0) {
-                t.node.replicatedOwner = t.node.owner;
-                t.node.ownerCall =
-                        t.send(new Message.SetOwner(t.peer.session.orElseThrow(), t.node.owner.orElseThrow()));
+        boolean pending = false;
+        for (PeerState peer : t.node.secondaries()) {
+            if (t.node.role != Role.PRIMARY || peer.session.isEmpty()) {
+                peer.ownerCall = 0;
+                peer.replicatedOwner = Optional.empty();
+            } else if (isPending(t, peer)) {
+                pending = true;
+                if (peer.ownerCall == 0) {
+                    peer.replicatedOwner = t.node.owner;
+                    peer.ownerCall = t.send(
+                            peer.name, new Message.SetOwner(peer.session.orElseThrow(), t.node.owner.orElseThrow()));
+                }
             }
-        } else if (t.node.ownerRequests.isEmpty()) {
+        }
+        if (pending || t.node.ownerRequests.isEmpty()) {
             return;
-        } else if (Acknowledgement.of(t.node) == Acknowledgement.HOLD) {
+        }
+        if (Acknowledgement.of(t.node).holds()) {
             rejectWaiting(t, "this node does not serve the volume");
         } else if (t.node.ownerStore == 0) {
             t.node.ownerRequests.forEach(request -> t.accept(new Requester.Operator(request)));

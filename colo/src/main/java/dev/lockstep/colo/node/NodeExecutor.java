@@ -15,6 +15,8 @@ import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Machine;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
@@ -28,8 +30,10 @@ import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// Carries out the actions of a node's state machine, and owns its current [DataPath].
@@ -62,6 +66,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Whether the next compaction clears every mark that it can. Used only between stores.
     private boolean compactAll;
 
+    /// The members that [#peer] has links to. Used only by the actor's thread.
+    private List<Member> linked = List.of();
+
     /// Reads the stored state and prepares the first step. Nothing listens or runs yet.
     ///
     /// @param resources receives what has to be closed
@@ -84,13 +91,16 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path = new DataPath(options, host, watch, this::resyncRate);
         resources.add(this);
         Step first = firstStep();
-        fence = PeerProbe.fence(options);
+        fence = PeerProbe.fence(options, this::silentPrimary);
         reporter = resources.add(new NodeReporter(options, monitor, first.node(), fence));
         actor = new Actor(options.name, first, this, options.arbiter, this);
         serve(first.node());
     }
 
     private Step firstStep() throws IOException {
+        if (stateFile.enrolment().isPresent()) {
+            MemberRules.check(options, stateFile.enrolment().get());
+        }
         boolean hasBuffers = options.listen != null;
         Optional<DurableRecord> record =
                 stateFile.record().map(it -> hasBuffers ? path.secondary().verified(it) : it);
@@ -99,7 +109,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
                 stateFile.diskIdentity(),
                 path.outOfSync().lastSyncedGeneration(),
                 path.outOfSync().markedBytes(),
-                stateFile.owner());
+                stateFile.owner(),
+                stateFile.enrolment());
         StartDecision decision = StartDecision.decide(stored, options.role, options.force);
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);
@@ -154,6 +165,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         return peer.peer().orElseThrow();
     }
 
+    private Optional<Peer> silentPrimary() {
+        return peer.peer(actor.node().membership().map(Membership::primary).orElse(Member.PEER));
+    }
+
     /// Waits until the start is complete.
     ///
     /// @throws IOException if the node has ended instead
@@ -180,14 +195,23 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (!rebuilding) {
             path.installed(node);
         }
-        peer.beat(node.role() == Role.PRIMARY ? node.session().orElse(null) : null);
-        peer.watchPrimary(node.role() == Role.SECONDARY ? node.session().orElse(null) : null);
+        if (!node.memberList().equals(linked)) {
+            linked = node.memberList();
+            peer.pointAt(linked.stream()
+                    .filter(member -> !node.name().equals(Optional.of(member.name())))
+                    .collect(Collectors.toMap(Member::name, member -> Peer.of(member, options.name, options.tls))));
+        }
+        peer.beat(node.sessions());
+        peer.watchPrimary(
+                node.role() == Role.SECONDARY && !node.hasMembers()
+                        ? node.session().orElse(null)
+                        : null);
     }
 
     @Override
     public void carryOut(Action action) {
         switch (action) {
-            case Action.Send(long call, Message.Request request) -> peer.send(call, request);
+            case Action.Send(long call, String member, Message.Request request) -> peer.send(call, member, request);
             case Action.Demote(long ticket) -> demote(ticket);
             case Action.Grow grow -> grow(grow);
             case Action.DisconnectClients(String reason) -> exports.disconnectClients(reason);
@@ -301,7 +325,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
             path.outOfSync().clear();
         }
-        stateFile.store(store.record(), store.disk(), store.owner());
+        stateFile.store(store.record(), store.disk(), store.owner(), store.enrolment());
     }
 
     @Override
@@ -323,10 +347,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void merge(Message.Known known) throws IOException {
-        // A primary that has stopped cleanly flushed every write on both disks.
-        if (known.record()
-                .filter(it -> it.standing() == Standing.PAIRED && !it.open())
-                .isEmpty()) {
+        // A primary that has stopped cleanly flushed every write on both disks. A member sends its marks when it joins.
+        if (!actor.node().hasMembers()
+                && known.record()
+                        .filter(it -> it.standing() == Standing.PAIRED && !it.open())
+                        .isEmpty()) {
             path.outOfSync().addDiverged(known);
         }
     }

@@ -7,6 +7,7 @@ import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -73,8 +74,14 @@ final class NodeExports {
         protocol = new VolumeProtocol(options.name, () -> primary);
         if (options.settings.negotiates() && options.settings.mode().mode() != Mode.COLO) {
             volume = new Volume(clients, options.clientTimeoutNanos, this::waitingFor, () -> list(edge));
-            forwarder =
-                    new Forwarder(volume, List.of(Objects.requireNonNull(options.peer)), options.primaryFollowsWriter);
+            forwarder = new Forwarder(
+                    volume,
+                    options.peer != null
+                            ? List.of(options.peer)
+                            : options.settings.members().members().stream()
+                                    .map(it -> Peer.of(it, options.name, options.tls))
+                                    .toList(),
+                    options.primaryFollowsWriter);
             monitor.register(protocol.commands());
         } else {
             volume = null;

@@ -9,6 +9,8 @@ import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Checkpoints;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.MemberSettings;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.OnFullBuffers;
@@ -23,6 +25,7 @@ import dev.lockstep.nbd.NbdUri;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.EnumMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -86,7 +89,7 @@ public final class NodeOptions {
         monitor = required(given.monitor, "--monitor");
         listen = role.equals(Optional.of(Role.PRIMARY)) ? null : required(given.listen, "--listen");
         tls = given.tls;
-        peer = role.equals(Optional.of(Role.SECONDARY))
+        peer = role.equals(Optional.of(Role.SECONDARY)) || given.members.self().isPresent()
                 ? null
                 : new Peer(required(given.peerTarget, "--peer"), required(given.peerMonitor, "--peer-monitor"), tls);
         state = given.state != null
@@ -117,6 +120,8 @@ public final class NodeOptions {
                 .orElse(expires ? CLIENT_TIMEOUT_DEFAULT.toNanos() : Long.MAX_VALUE);
         checkAddresses(given.insecure || tls.isOn());
         checkCombinations(given);
+        check(given.members.self().isEmpty() || given.peerTarget == null, "--member and --peer exclude each other");
+        MemberRules.check(this);
     }
 
     /// Begins the options of a node that chooses its role itself, as `lockstep colo node` does.
@@ -166,7 +171,17 @@ public final class NodeOptions {
                 kind,
                 checkpoints,
                 arbiter != null,
-                given.supervised);
+                given.supervised,
+                memberSettings(given));
+    }
+
+    /// The peer of a pair is named after its address, in case the pair gains a member.
+    private MemberSettings memberSettings(Builder given) {
+        List<Member> members = given.members.members();
+        if (peer != null && role.isEmpty()) {
+            members = MemberRules.asMember(peer).stream().toList();
+        }
+        return new MemberSettings(given.members.self(), members, given.minReplicas);
     }
 
     private void checkAddresses(boolean protectedOrAllowed) {
@@ -239,6 +254,8 @@ public final class NodeOptions {
         private Optional<OnFullBuffers> onFullBuffers = Optional.empty();
         private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
         private SyncMode sync = SyncMode.UNSPECIFIED;
+        private MemberSettings members = MemberSettings.NONE;
+        private int minReplicas;
         private boolean autoResync;
         private long resyncRate;
         private Duration clearInterval = Duration.ofSeconds(20);
@@ -440,6 +457,23 @@ public final class NodeOptions {
         public Builder peer(NbdUri target, Address monitor) {
             peerTarget = target;
             peerMonitor = monitor;
+            return this;
+        }
+
+        /// Makes the node a member of a volume with a membership record, instead of one of a pair. That needs sync
+        /// mode and an arbiter.
+        ///
+        /// @param self this node's name
+        /// @param all the members, including this one. Once the volume has a record, that applies instead
+        public Builder members(String self, List<Member> all) {
+            members = new MemberSettings(Optional.of(self), all, 0);
+            return this;
+        }
+
+        /// Sets below how many members in sync writes wait. The default is 1 for two members and 2 for more.
+        public Builder minReplicas(int minReplicas) {
+            check(minReplicas > 0, "--min-replicas must be at least 1");
+            this.minReplicas = minReplicas;
             return this;
         }
 

@@ -6,9 +6,13 @@ import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.qmp.Caller;
 import java.io.IOException;
 import java.util.Optional;
@@ -41,20 +45,35 @@ final class PeerRequests implements LinkProtocol.Receiver {
     @Override
     public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
         Message.Reply reply = actor.call(request);
+        boolean isMember = actor.node().hasMembers();
+        if (reply instanceof Message.Joined joined && isMember) {
+            // The previous session is closed, so no write can add a mark that the new primary does not know of.
+            return new Message.Joined(
+                    joined.session(), executor.path().outOfSync().diverged());
+        }
         if (!(reply instanceof Message.Known known)) {
             return reply;
         }
         // A primary asks for the record before it overwrites this disk, and has changed nothing if this takes too long.
         Optional<Diverged> diverged = executor.path().outOfSync().diverged();
-        if (divergedWrites != null && diverged.isPresent() && known.record().isPresent()) {
+        if (divergedWrites != null
+                && diverged.isPresent()
+                && known.record()
+                        .filter(it -> !isMember || it.role() == Role.PRIMARY)
+                        .isPresent()) {
             divergedWrites.keep(known.record().get(), diverged.get());
         }
-        return known.with(diverged);
+        return isMember ? known : known.with(diverged);
     }
 
     @Override
     public void prepareTakeOver() throws IOException, InterruptedException {
-        executor.peer().connectAhead();
+        ReplicaState node = actor.node();
+        for (String member : node.membership().map(Membership::inSync).orElse(Set.of(Member.PEER))) {
+            if (!node.name().equals(Optional.of(member))) {
+                executor.peer().connectAhead(member);
+            }
+        }
     }
 
     @Override
@@ -71,7 +90,7 @@ final class PeerRequests implements LinkProtocol.Receiver {
     private void heartbeatLost(Nonce session, Caller caller) {
         heartbeats.remove(caller);
         if (actor.node().session().equals(Optional.of(session))) {
-            actor.post(new Event.LinkLost("the primary's heartbeat connection ended"));
+            actor.post(new Event.LinkLost(Optional.of(session), "the primary's heartbeat connection ended"));
         }
     }
 

@@ -13,6 +13,9 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.MemberStatus;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -31,7 +34,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -208,6 +213,9 @@ public final class ReplicaNode implements Side {
     @Override
     public void resync(NbdUri secondary, Address secondaryMonitor, boolean force)
             throws IOException, InterruptedException {
+        if (actor.node().hasMembers()) {
+            throw new QmpException("this volume has members; use `lockstep colo member add` for another secondary");
+        }
         resyncing.acquire();
         try {
             ReplicaState node = actor.node();
@@ -232,7 +240,9 @@ public final class ReplicaNode implements Side {
     @Override
     public void resync(boolean force) throws IOException, InterruptedException {
         Optional<Peer> peer = executor.peer().peer();
-        if (peer.isPresent()) {
+        if (actor.node().hasMembers()) {
+            actor.order(new Order.Resync(force));
+        } else if (peer.isPresent()) {
             resync(peer.get().target(), peer.get().monitor(), force);
         } else {
             throw new QmpException("cannot resync: this node knows no secondary; "
@@ -267,18 +277,28 @@ public final class ReplicaNode implements Side {
 
     @Override
     public void switchover() throws QmpException {
+        switchover(Optional.empty());
+    }
+
+    @Override
+    public void switchover(String member) throws QmpException {
+        switchover(Optional.of(member));
+    }
+
+    private void switchover(Optional<String> wanted) throws QmpException {
         awaitRunningPair();
         String fault = actor.arbiterFault();
         if (fault != null && actor.node().role() == Role.PRIMARY) {
             throw new QmpException("the peer could not take over: " + fault);
         }
         PrimaryExecutor primary = executor.path().primary();
+        Optional<String> successor = successor(actor.node(), wanted);
         try {
-            if (primary != null && options.settings.negotiates() && actor.node().state() == State.RUNNING) {
-                executor.peer().announceSwitchover();
+            if (primary != null && options.settings.negotiates() && successor.isPresent()) {
+                executor.peer().announceSwitchover(successor.get());
                 primary.flushAhead();
             }
-            actor.order(new Order.Switchover());
+            actor.order(new Order.Switchover(actor.node().hasMembers() ? wanted.or(() -> successor) : wanted));
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
             throw new QmpException("interrupted while waiting for the switchover");
@@ -287,7 +307,70 @@ public final class ReplicaNode implements Side {
                 primary.unthrottle();
             }
         }
-        boolean _ = actor.await(node -> node.state() == State.RUNNING, options.ioTimeout.toNanos());
+        boolean _ = actor.await(
+                node -> node.state() == State.RUNNING
+                        || wanted.filter(_ -> node.role() == Role.PRIMARY).isPresent(),
+                options.ioTimeout.toNanos());
+    }
+
+    /// Returns a peer that is in sync, and is the wanted one if there is one.
+    private static Optional<String> successor(ReplicaState node, Optional<String> wanted) {
+        return node.sessions().entrySet().stream()
+                .filter(it -> node.isInSync(it.getKey())
+                        && wanted.orElse(it.getValue()).equals(it.getValue()))
+                .map(Map.Entry::getValue)
+                .findFirst();
+    }
+
+    /// Returns the newest membership record that this node has seen; empty for a pair.
+    public Optional<Membership> membership() {
+        return actor.node().membership();
+    }
+
+    /// Returns the state of every member; nothing for a pair.
+    ///
+    /// @hidden
+    public List<MemberStatus> members() {
+        return actor.node().members();
+    }
+
+    /// Gives a running pair a membership record with its two nodes.
+    ///
+    /// @hidden
+    public void convert() throws IOException, InterruptedException {
+        change(new Order.Convert());
+    }
+
+    @Override
+    public void addMember(Member member) throws IOException, InterruptedException {
+        try {
+            MemberRules.checkAddresses(member);
+        } catch (IllegalArgumentException e) {
+            throw new QmpException("cannot add the member %s: %s".formatted(member.name(), e.getMessage()));
+        }
+        change(new Order.AddMember(member));
+    }
+
+    @Override
+    public void removeMember(String name, boolean force) throws IOException, InterruptedException {
+        change(new Order.RemoveMember(name, force));
+    }
+
+    @Override
+    public void setMinReplicas(int count) throws IOException, InterruptedException {
+        change(new Order.SetMinReplicas(count));
+    }
+
+    @Override
+    public void setWriters(Set<String> hosts) throws IOException, InterruptedException {
+        change(new Order.SetWriters(Set.copyOf(hosts)));
+    }
+
+    private void change(Order.Change order) throws IOException, InterruptedException {
+        if (!actor.node().hasMembers()) {
+            awaitRunningPair();
+        }
+        actor.order(order);
     }
 
     @Override
@@ -306,7 +389,9 @@ public final class ReplicaNode implements Side {
         ReplicaState node = actor.node();
         if (node.role() == Role.SECONDARY) {
             Message.Reply _ = actor.call(new Message.Grow(disk, bytes));
-        } else if (node.state() == State.RUNNING || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
+        } else if (node.hasMembers()
+                || node.state() == State.RUNNING
+                || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
             actor.order(new Order.Resize(disk, bytes, zeroed));
         } else {
             throw new QmpException("a resize needs a running pair, and this node is "
@@ -351,6 +436,8 @@ public final class ReplicaNode implements Side {
         if (options.settings.negotiates()) {
             boolean _ = actor.await(
                     node -> node.state() == State.RUNNING
+                            || (node.hasMembers()
+                                    && (node.role() == Role.PRIMARY ? !node.holdsWrites() : node.isConnected()))
                             || node.record()
                                     .filter(it -> it.role() == Role.PRIMARY)
                                     .isEmpty(),
@@ -412,7 +499,9 @@ public final class ReplicaNode implements Side {
     }
 
     private void stop() throws IOException, InterruptedException {
-        if (actor.node().state() == State.RUNNING && actor.node().role() == Role.SECONDARY) {
+        if (actor.node().state() == State.RUNNING
+                && actor.node().role() == Role.SECONDARY
+                && !actor.node().hasMembers()) {
             LOG.info(
                     "{}: waiting up to {} s for the primary to stop too, which avoids a resync",
                     options.name,

@@ -26,11 +26,7 @@ final class AckPolicy {
     record Policy(Acknowledgement needed, @Nullable AttachedPeer replica) {
         /// Returns whether a request that reached the local disk but not `missed` may be acknowledged.
         boolean permits(@Nullable AttachedPeer missed) {
-            return switch (needed) {
-                case LOCAL_ONLY -> true;
-                case BOTH -> replica != null && replica != missed;
-                case HOLD -> false;
-            };
+            return needed.isLocalOnly() || (!needed.holds() && replica != null && replica != missed);
         }
     }
 
@@ -64,7 +60,7 @@ final class AckPolicy {
     /// @param missed the peer that failed it; null if there was none. A peer attached later receives it
     ///     in its resync
     void awaitAcknowledgement(@Nullable AttachedPeer missed) throws BlockException {
-        if (policy.needed == Acknowledgement.LOCAL_ONLY) {
+        if (policy.needed.isLocalOnly()) {
             return;
         }
         awaitUntil(now -> now.permits(missed));
@@ -72,8 +68,8 @@ final class AckPolicy {
 
     /// Delays a new request while writes are suspended.
     void awaitNoHold() throws BlockException {
-        if (policy.needed == Acknowledgement.HOLD) {
-            awaitUntil(now -> now.needed != Acknowledgement.HOLD);
+        if (policy.needed.holds()) {
+            awaitUntil(now -> !now.needed.holds());
         }
     }
 

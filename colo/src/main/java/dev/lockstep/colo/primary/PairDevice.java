@@ -144,7 +144,7 @@ public final class PairDevice implements BlockDevice, Abortable {
             return false;
         }
         Policy now = ackPolicy.policy();
-        if (now.replica() != null && now.needed() == Acknowledgement.BOTH) {
+        if (now.replica() != null && !now.needed().sessions().isEmpty()) {
             if (writeInline(now.replica(), offset, source) && ackPolicy.policy().equals(now)) {
                 source.position(source.limit());
                 return true;
@@ -152,7 +152,7 @@ public final class PairDevice implements BlockDevice, Abortable {
             waits.handsOver();
             return false;
         }
-        if (now.replica() != null || now.needed() != Acknowledgement.LOCAL_ONLY) {
+        if (now.replica() != null || !now.needed().isLocalOnly()) {
             return false;
         }
         int length = source.remaining();

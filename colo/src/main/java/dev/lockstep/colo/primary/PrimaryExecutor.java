@@ -180,16 +180,16 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         switch (action) {
             case Action.Flush(long ticket) -> inBackground(ticket, () -> endFlush(ticket, pair.flushNow()));
             case Action.Drain drain -> inBackground(drain.ticket(), () -> drain(drain.ticket()));
-            case Action.Attach(long ticket, Nonce session) -> {
+            case Action.Attach(long ticket, String _, Nonce session) -> {
                 want(session);
                 inBackground(ticket, () -> attach(ticket, session));
             }
             case Action.CopyBack(long ticket) -> inBackground(ticket, () -> copyBack(ticket));
             case Action.ShutGuest() -> shutGuest();
             case Action.OpenGuest() -> openGuest();
-            case Action.FailRemote(String reason) -> losePeer(reason).ifPresent(this::release);
+            case Action.FailRemote(var _, String reason) -> losePeer(reason).ifPresent(this::release);
             case Action.InvalidatePeer() -> pair.outOfSync().invalidate();
-            case Action.StartCopy() -> startCopy();
+            case Action.StartCopy _ -> startCopy();
             default -> {
                 return false;
             }
@@ -374,18 +374,19 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
                 ResyncTask sync = new ResyncTask(pair, attached.replica());
                 copy = sync;
                 applyResyncRate();
-                Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync));
+                Nonce session = attached.session();
+                Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync, session));
             }
         } finally {
             lock.unlock();
         }
     }
 
-    private void runCopy(ResyncTask sync) {
+    private void runCopy(ResyncTask sync, Nonce session) {
         Event end;
         try {
             sync.run();
-            end = new Event.Copied();
+            end = new Event.Copied(session);
         } catch (BlockException | RuntimeException | Error e) {
             end = new Event.RemoteFailed("the resync was interrupted: " + reason(e));
         }

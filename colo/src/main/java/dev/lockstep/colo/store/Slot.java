@@ -1,7 +1,9 @@
 package dev.lockstep.colo.store;
 
 import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Standing;
@@ -26,23 +28,26 @@ import java.util.zip.CRC32C;
 ///     volatile-buffers false
 ///     ancestors 0123456789abcdef0123456789abcdef ...
 ///     owner 65536 0123456789abcdef0123456789abcdef
+///     member a
+///     membership 1 7 a in-sync=a,b ...
 ///     crc32c 89abcdef
 ///
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has
-/// written through the volume, and older releases ignore it. The checksum covers every byte
+/// written through the volume, and older releases ignore it. `member` and `membership` are absent in a pair.
+/// The checksum covers every byte
 /// before its own line. In its file empty lines follow, up to [#BYTES_MAX], so that a slot never
 /// changes its size.
-record Slot(long sequence, DurableRecord record, Optional<Ownership> owner) {
+record Slot(long sequence, DurableRecord record, Optional<Ownership> owner, Optional<Enrolment> enrolment) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
 
-    /// 64 ancestors of 33 characters are 2112; the other lines stay below 400.
+    /// 64 ancestors of 33 characters are 2112, a membership record is up to 1400, and the other lines stay below 500.
     static final int BYTES_MAX = 4096;
 
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
-        return new Slot(sequence, record.opened(), owner);
+        return new Slot(sequence, record.opened(), owner, enrolment);
     }
 
     byte[] encode() {
@@ -61,6 +66,10 @@ record Slot(long sequence, DurableRecord record, Optional<Ownership> owner) {
                 String.join(
                         " ", identity.ancestors().stream().map(Nonce::toString).toList()));
         owner.ifPresent(it -> line(text, "owner", it.term() + " " + it.group()));
+        enrolment.ifPresent(it -> {
+            line(text, "member", it.name());
+            it.membership().ifPresent(membership -> line(text, "membership", membership.format()));
+        });
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
     }
@@ -122,7 +131,11 @@ record Slot(long sequence, DurableRecord record, Optional<Ownership> owner) {
         return new Slot(
                 Long.parseLong(field(fields, "sequence")),
                 record,
-                Optional.ofNullable(fields.get("owner")).map(Slot::parseOwner));
+                Optional.ofNullable(fields.get("owner")).map(Slot::parseOwner),
+                Optional.ofNullable(fields.get("member"))
+                        .map(name -> new Enrolment(
+                                name,
+                                Optional.ofNullable(fields.get("membership")).map(Membership::parse))));
     }
 
     private static Ownership parseOwner(String text) {

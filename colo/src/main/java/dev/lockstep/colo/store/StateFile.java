@@ -6,6 +6,7 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -65,6 +66,7 @@ public final class StateFile implements AutoCloseable {
     private long sequence;
     private Optional<DurableRecord> record;
     private Optional<Ownership> owner;
+    private Optional<Enrolment> enrolment;
     private @Nullable IOException broken;
 
     /// Whether the record describes the present disks, so that [#close] notes their modification times.
@@ -91,6 +93,7 @@ public final class StateFile implements AutoCloseable {
         this.sequence = newest.map(Slot::sequence).orElse(0L);
         this.record = newest.map(Slot::record);
         this.owner = newest.flatMap(Slot::owner);
+        this.enrolment = newest.flatMap(Slot::enrolment);
     }
 
     /// Locks and reads a state file for disks that are not open. Their sizes are taken as unchanged.
@@ -172,6 +175,11 @@ public final class StateFile implements AutoCloseable {
         return owner;
     }
 
+    /// Returns the node's name and membership record that were last read or stored; empty in a pair.
+    public Optional<Enrolment> enrolment() {
+        return enrolment;
+    }
+
     /// Returns whether the record that was found describes the present disks; `SAME` if there was none.
     public DiskIdentity diskIdentity() {
         return identity;
@@ -192,6 +200,13 @@ public final class StateFile implements AutoCloseable {
 
     /// Makes a record durable together with the volume's owner.
     public void store(DurableRecord next, DiskIdentity disk, Optional<Ownership> nextOwner) throws IOException {
+        store(next, disk, nextOwner, enrolment);
+    }
+
+    /// Makes a record durable together with the volume's owner and members.
+    public void store(
+            DurableRecord next, DiskIdentity disk, Optional<Ownership> nextOwner, Optional<Enrolment> nextEnrolment)
+            throws IOException {
         if (broken != null) {
             throw new IOException(
                     "state file %s cannot be written after an earlier failure; restart this node".formatted(path),
@@ -208,11 +223,12 @@ public final class StateFile implements AutoCloseable {
             // The first record goes into every slot, so that no later one takes more space.
             do {
                 Path slot = slot(path, (int) (sequence % SLOTS));
-                write(slot, new Slot(sequence + 1, next, nextOwner).padded());
+                write(slot, new Slot(sequence + 1, next, nextOwner, nextEnrolment).padded());
                 sequence++;
             } while (sequence < SLOTS);
             record = Optional.of(next);
             owner = nextOwner;
+            enrolment = nextEnrolment;
         } catch (IOException e) {
             broken = e;
             throw new IOException("state file %s cannot be written: %s".formatted(path, FileErrors.reason(e)), e);

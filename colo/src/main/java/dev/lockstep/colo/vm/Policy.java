@@ -166,7 +166,7 @@ public final class Policy {
     private static Decision unprotected(Situation now) {
         ReplicaState node = now.node();
         if (now.guest() == GuestState.NONE) {
-            boolean serves = Acknowledgement.of(node) != Acknowledgement.HOLD;
+            boolean serves = !Acknowledgement.of(node).holds();
             return serves && now.poweredOn() && now.retryDue() ? Decision.BOOT : emptyBuffers(node);
         }
         boolean ready = now.guest() == GuestState.ACTIVE && node.state() == State.RUNNING && node.isIdle();
@@ -189,7 +189,7 @@ public final class Policy {
     /// Whether the standby guest can no longer take over: this node has continued alone, or the secondary
     /// has accepted another session.
     private static boolean isStandbyOutdated(ReplicaState node, Protection protection) {
-        return Acknowledgement.of(node) == Acknowledgement.LOCAL_ONLY
+        return Acknowledgement.of(node).isLocalOnly()
                 || node.session().filter(it -> !it.equals(protection.session())).isPresent();
     }
 }

@@ -24,9 +24,7 @@ record FaultInjector(World world, SimulatedRuntime runtime) {
         boolean hasSuccessor = host.up().hasSuccessor();
         runtime.step(host, new Event.DiskFailed("a fault", world.chance(30)));
         if (hasSuccessor && host.isUp()) {
-            Invariants.require(
-                    Acknowledgement.of(host.up()) == Acknowledgement.HOLD,
-                    "a primary whose disk fails gives up its role");
+            Invariants.require(Acknowledgement.of(host.up()).holds(), "a primary whose disk fails gives up its role");
             world.hit(Probe.HANDED_OVER_AFTER_A_DISK_FAILURE);
         }
     }
@@ -67,7 +65,7 @@ record FaultInjector(World world, SimulatedRuntime runtime) {
         Action first = host.pending.getFirst();
         Event.FailureSource source = Event.FailureSource.LOCAL;
         long ticket = switch (first) {
-            case Action.Store(long own, var _, var _, var _, var _) -> {
+            case Action.Store(long own, var _, var _, var _, var _, var _) -> {
                 source = Event.FailureSource.STATE_FILE;
                 yield own;
             }

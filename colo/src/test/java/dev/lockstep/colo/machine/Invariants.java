@@ -74,7 +74,7 @@ final class Invariants {
         host.acknowledgedValues[write.block] = write.value;
         lastAcknowledged[write.block] = write.value;
         if (world.peer(host).is(Role.PRIMARY)
-                && Acknowledgement.of(world.peer(host).up()) == Acknowledgement.LOCAL_ONLY) {
+                && Acknowledgement.of(world.peer(host).up()).isLocalOnly()) {
             world.hit(Probe.TWO_PRIMARIES_AT_ONCE);
         }
         if (stored.standing() == Standing.PAIRED || stored.standing() == Standing.CHECKPOINTING) {
@@ -370,7 +370,7 @@ final class Invariants {
                                 || host.is(Role.SECONDARY)
                                 || world.peer(host).stored.isPresent(),
                         "a switchover that succeeds has demoted the node");
-            case Order.Resync _, Order.Quit _, Order.Resize _, Order.Acquire _, Order.Supervise _ -> {}
+            case Order.Resync _, Order.Quit _, Order.Resize _, Order.Acquire _, Order.Supervise _, Order.Change _ -> {}
         }
     }
 

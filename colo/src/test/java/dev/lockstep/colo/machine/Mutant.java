@@ -189,8 +189,16 @@ enum Mutant implements Mutation {
     private static Step withStoredRecord(Step step, UnaryOperator<DurableRecord> change) {
         Step changed = mapActions(
                 step,
-                action -> action instanceof Action.Store(long ticket, var record, var lastSynced, var disk, var owner)
-                        ? new Action.Store(ticket, change.apply(record), lastSynced, disk, owner)
+                action -> action
+                                instanceof
+                                Action.Store(
+                                        long ticket,
+                                        var record,
+                                        var lastSynced,
+                                        var disk,
+                                        var owner,
+                                        var enrolment)
+                        ? new Action.Store(ticket, change.apply(record), lastSynced, disk, owner, enrolment)
                         : action);
         ReplicaState modified = step.node().copy();
         modified.record = modified.record.map(change);

@@ -60,6 +60,8 @@ final class SimulatedRuntime {
                 host.pending.add(it);
             }
             case Action.TestDisk it -> host.pending.add(it);
+            case Action.FlushMembers _, Action.SweepMarks _, Action.ReplaceMembership _ ->
+                throw new Violation("a pair has no members");
             case Action.Demote it -> retirePath(host, it);
             case Action.Grow it -> retirePath(host, it);
             case Action.DisconnectClients it -> host.guestAttached = false;
@@ -240,7 +242,8 @@ final class SimulatedRuntime {
                     DurableRecord record,
                     Optional<Nonce> lastSynced,
                     DiskIdentity disk,
-                    var owner) -> {
+                    var owner,
+                    var _) -> {
                 host.storedOwner = owner;
                 host.diskReplaced = disk == DiskIdentity.CHANGED || (host.diskReplaced && disk != DiskIdentity.SAME);
                 host.pending.remove(index);
@@ -271,7 +274,7 @@ final class SimulatedRuntime {
                 host.pending.remove(index);
                 copyBack(host, ticket);
             }
-            case Action.Attach(long ticket, Nonce session) -> attach(host, ticket, session, index);
+            case Action.Attach(long ticket, String _, Nonce session) -> attach(host, ticket, session, index);
             case Action.AskArbiter(long ticket, Claim claim) -> {
                 host.pending.remove(index);
                 world.arbitrate(host, ticket, claim);

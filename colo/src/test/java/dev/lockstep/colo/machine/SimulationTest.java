@@ -122,7 +122,8 @@ class SimulationTest {
             public Step after(ReplicaState before, Step step) {
                 List<Action> actions = new ArrayList<>(step.actions());
                 actions.replaceAll(action -> action instanceof Action.Store it
-                        ? new Action.Store(it.ticket(), it.record(), it.lastSynced(), it.disk(), Optional.empty())
+                        ? new Action.Store(
+                                it.ticket(), it.record(), it.lastSynced(), it.disk(), Optional.empty(), it.enrolment())
                         : action);
                 return new Step(step.node(), actions);
             }

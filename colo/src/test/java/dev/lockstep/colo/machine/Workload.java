@@ -49,23 +49,19 @@ record Workload(World world, SimulatedRuntime runtime) {
         }
         host.outOfSync[write.block] |= write.remote != Write.Remote.PENDING;
         Acknowledgement rule = world.mutation.rule(host.up());
-        boolean allowed = switch (rule) {
-            // The resync copies the writes that the peer has missed.
-            case BOTH ->
-                write.remote == Write.Remote.DONE
-                        || (write.remote != Write.Remote.PENDING
-                                && host.remote != null
-                                && host.up().state() == State.SYNCING);
-            case LOCAL_ONLY -> write.remote != Write.Remote.PENDING;
-            case HOLD -> false;
-        };
+        // The resync copies the writes that the peer has missed.
+        boolean allowed = !rule.holds()
+                && write.remote != Write.Remote.PENDING
+                && (rule.isLocalOnly()
+                        || write.remote == Write.Remote.DONE
+                        || (host.remote != null && host.up().state() == State.SYNCING));
         if (allowed) {
             world.trace(() -> host.name + " acknowledges " + write.value);
             host.writes.remove(write);
             world.invariants.acknowledged(host, write);
             world.clients.acknowledged(host, write);
             world.supervisor(host).acknowledged(write);
-        } else if (rule == Acknowledgement.HOLD) {
+        } else if (rule.holds()) {
             boolean storing = host.up().operation instanceof Operation.Degrading;
             world.hit(storing ? Probe.WRITE_SUSPENDED_UNTIL_STALE_STORED : Probe.WRITE_SUSPENDED_WITHOUT_PEER);
         }
@@ -150,7 +146,7 @@ record Workload(World world, SimulatedRuntime runtime) {
             host.copied = true;
             host.resyncProgressSaved = false;
             host.peerInSync = true;
-            world.post(host, new Event.Copied());
+            world.post(host, new Event.Copied(host.up().session().orElse(new Nonce(0, 0))));
         }
     }
 }

@@ -14,6 +14,7 @@ import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.machine.Acknowledgement;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -23,6 +24,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.server.NbdServer;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Set;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -57,7 +59,7 @@ class InlineWriteTest {
         remote = RemoteDevice.open(
                 RemoteOptions.of(NbdUri.parse("nbd://" + address + "/far")).withWaitersRead());
         pair.attach(new Gate(remote), true);
-        pair.permit(Acknowledgement.BOTH);
+        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
     }
 
     @AfterEach

@@ -19,6 +19,7 @@ import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.machine.Acknowledgement;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.nbd.MetaContext;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -90,7 +91,7 @@ class PairDeviceTest {
 
     private void pairUp() {
         pair.attach(new Gate(far), true);
-        pair.permit(Acknowledgement.BOTH);
+        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
     }
 
     private static ResyncTask fullResync(PairDevice device, AttachedPeer replica) {
@@ -156,7 +157,7 @@ class PairDeviceTest {
         Recorder recorder = new Recorder();
         PairDevice device = new PairDevice(new Gate(local), new OutOfSyncTracker(local.size()), recorder);
         device.attach(new Gate(remote), true);
-        device.permit(Acknowledgement.BOTH);
+        device.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
         AtomicInteger acknowledged = new AtomicInteger();
         List<Request> writers = new ArrayList<>();
         for (int i = 0; i < 6; i++) {
@@ -202,7 +203,7 @@ class PairDeviceTest {
         FaultDevice slow = new FaultDevice(new Gate(near));
         PairDevice device = new PairDevice(new Gate(slow), new OutOfSyncTracker(SIZE), notifications);
         device.attach(new Gate(far), true);
-        device.permit(Acknowledgement.BOTH);
+        device.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
         FaultDevice.Rule hold = slow.add(Fault.hold());
         Request flush = new Request(device::flush);
         await().until(() -> hold.hits() == 1 && far.flushes.get() == 1);
@@ -256,7 +257,7 @@ class PairDeviceTest {
             }
         };
         pair.attach(new Gate(peer), false);
-        pair.permit(Acknowledgement.BOTH);
+        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
         guest.flush();
         assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
@@ -291,7 +292,7 @@ class PairDeviceTest {
             }
         };
         ResyncIo io = pair.resyncIo(pair.attach(new Gate(peer), true));
-        pair.permit(Acknowledgement.BOTH);
+        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
         far.fill((byte) 3);
         far.badByte = 5000;
         assertThrows(BlockException.class, () -> repair(io));
@@ -335,7 +336,7 @@ class PairDeviceTest {
         FaultyDisk next = new FaultyDisk("next", SIZE, 3);
         next.fill((byte) 0x55);
         AttachedPeer replica = pair.attach(new Gate(next), false);
-        pair.permit(Acknowledgement.BOTH);
+        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
         inFlight.succeeds();
         later.succeeds();
         overlapping.succeeds();
@@ -368,7 +369,7 @@ class PairDeviceTest {
             device.write(random.nextInt(18 << 20), bytes(5000, random.nextInt()), WriteFlag.NONE);
         }
         AttachedPeer replica = device.attach(new Gate(copy), false);
-        device.permit(Acknowledgement.BOTH);
+        device.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
         List<Request> writers = new ArrayList<>();
         for (int i = 0; i < 4; i++) {
             Random own = new Random(random.nextLong());
@@ -401,7 +402,7 @@ class PairDeviceTest {
     @Test
     void a_resync_stops_on_the_first_failure_or_on_cancellation() {
         AttachedPeer replica = pair.attach(new Gate(far), false);
-        pair.permit(Acknowledgement.BOTH);
+        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
         ResyncTask cancelled = fullResync(pair, replica);
         cancelled.cancel("the server stops");
         assertThrows(BlockException.class, cancelled::run);

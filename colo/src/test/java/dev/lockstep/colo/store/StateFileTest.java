@@ -9,7 +9,10 @@ import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Standing;
@@ -18,7 +21,9 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
@@ -71,14 +76,22 @@ class StateFileTest {
         DurableRecord record = following(Long.MAX_VALUE).of(identity.at(Long.MAX_VALUE));
         store(record);
         assertEquals(Optional.of(record), load());
-        assertTrue(new Slot(
-                                Long.MAX_VALUE,
-                                record,
-                                Optional.of(new Ownership(
-                                        Long.MAX_VALUE, record.identity().pair())))
-                        .encode()
-                        .length
-                <= Slot.BYTES_MAX);
+        String name = "n".repeat(64);
+        Membership largest = new Membership(
+                Long.MAX_VALUE,
+                name,
+                List.of(new Member(name, "l".repeat(1140), "m")),
+                Set.of(name),
+                Set.of(),
+                1,
+                Set.of());
+        assertEquals(1400, largest.format().length());
+        Slot slot = new Slot(
+                Long.MAX_VALUE,
+                record,
+                Optional.of(new Ownership(Long.MAX_VALUE, record.identity().pair())),
+                Optional.of(new Enrolment(name, Optional.of(largest))));
+        assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
     }
 
     @Test

@@ -1,0 +1,160 @@
+package dev.lockstep.colo.machine;
+
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+
+/// The events of a primary with members. It passes each to a [MemberSession], to the [InSyncSet] or to [MemberLeaving].
+final class MemberPrimary {
+    private MemberPrimary() {}
+
+    /// Completes a promotion. The node serves when every member of the in-sync set has joined it or has been removed,
+    /// so that each possible successor continues its history.
+    static void begin(Transition t) {
+        Recording recording = t.node.recording;
+        for (MemberState member : t.node.members.values()) {
+            MemberSession.expect(t, member);
+            member.equalAtSwitchover = recording.equal.contains(member.name);
+            if (recording.predecessor.equals(Optional.of(member.name))
+                    && !member.equalAtSwitchover
+                    && Election.answer(t.nanos, member).isEmpty()) {
+                member.droppableNanos = t.nanos;
+            }
+            member.answer = Optional.empty();
+        }
+        recording.proposal = Optional.empty();
+        recording.equal = Set.of();
+        t.act(new Action.DropBuffers());
+        t.act(new Action.OpenGuest());
+        t.become(State.WAITING, "the members are joining");
+        t.idle();
+    }
+
+    /// Ends every session, and gives up a change of the record whose outcome is unknown.
+    static void end(Transition t, String reason) {
+        for (MemberState member : t.node.members.values()) {
+            MemberSession.end(t, member, reason);
+            member.error = Optional.empty();
+        }
+        t.node.recording.proposal.ifPresent(it -> t.reject(it.requester(), reason));
+        t.node.recording.proposal = Optional.empty();
+        t.node.recording.overridden = false;
+    }
+
+    static void handle(Transition t, Event event) {
+        for (MemberState member : t.node.members.values()) {
+            if (Machine.ends(member.ticket, event)) {
+                MemberSession.advance(t, member, event);
+                return;
+            }
+        }
+        if (MemberLeaving.handle(t, event)) {
+            return;
+        }
+        switch (event) {
+            case Event.Clock _ ->
+                t.expiredHeartbeats(t.node.members.values())
+                        .forEach(it -> MemberSession.lose(t, it, t.silence("secondary")));
+            case Event.Heard(Nonce session) -> of(t, Optional.of(session)).forEach(it -> it.heard(t.nanos));
+            case Event.Confirmed(Nonce session, long sentNanos) ->
+                of(t, Optional.of(session)).forEach(it -> it.confirmedNanos = sentNanos);
+            case Event.LinkLost(Optional<Nonce> session, String reason) ->
+                of(t, session).forEach(it -> MemberSession.lose(t, it, reason));
+            case Event.RemoteFailed(Optional<Nonce> session, String reason) ->
+                of(t, session).forEach(it -> MemberSession.lose(t, it, reason));
+            case Event.Copied(Nonce session) -> of(t, Optional.of(session)).forEach(it -> MemberSession.copied(t, it));
+            case Event.PeerRequest request ->
+                t.reject(
+                        new Requester.Peer(request.call()),
+                        new Refusal(Refusal.Code.PEER_IS_PRIMARY, Refusal.PRIMARY_PREFIX));
+            case Event.OperatorCommand command -> execute(t, command);
+            default -> {}
+        }
+    }
+
+    /// Returns the member of a session. An event without a session dates from the node's time as a secondary.
+    private static List<MemberState> of(Transition t, Optional<Nonce> session) {
+        return t.node.members.values().stream()
+                .filter(it -> session.isPresent() && it.session.equals(session))
+                .toList();
+    }
+
+    private static void execute(Transition t, Event.OperatorCommand command) {
+        Requester requester = new Requester.Operator(command.request());
+        Optional<PeerState.Attempt> change = t.node.recording.proposal.map(Recording.Proposal::attempt);
+        boolean needsRecord = command.order() instanceof Order.Change || command.order() instanceof Order.Switchover;
+        if (needsRecord && change.filter(PeerState.Attempt::refused).isPresent()) {
+            t.reject(requester, t.node.error.orElse("the arbiter has not stored the previous change; try again"));
+            return;
+        }
+        if (!t.node.isIdle() || (needsRecord && change.isPresent())) {
+            t.defer(command);
+            return;
+        }
+        switch (command.order()) {
+            case Order.Change order -> InSyncSet.change(t, requester, order);
+            case Order.Checkpoint _ -> Checkpoint.order(t, requester);
+            case Order.Failover _ -> t.reject(requester, "this node is already the primary");
+            case Order.GoAlone _ -> {
+                t.node.recording.overridden = t.node.holdsWrites();
+                t.accept(requester);
+            }
+            case Order.Resync(boolean force) -> {
+                t.node.members.values().stream()
+                        .filter(it -> it.session.isEmpty())
+                        .forEach(it -> {
+                            it.force = force;
+                            it.retryNanos = t.nanos;
+                        });
+                t.accept(requester);
+            }
+            case Order.Switchover _, Order.Resize _, Order.Quit _ -> MemberLeaving.begin(t, requester, command.order());
+            case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
+        }
+    }
+
+    /// Takes the steps that the state calls for. It runs after every event.
+    static void proceed(Transition t) {
+        if (t.node.role != Role.PRIMARY || t.node.state == State.FAILED) {
+            return;
+        }
+        if (!t.membership().primary().equals(t.name())) {
+            t.policy().depose(t, t.membership().primary() + " has been promoted");
+            return;
+        }
+        if (t.node.diskFailure.isEmpty() && !MemberLeaving.isEnding(t)) {
+            if (t.node.unmarkedLoss == WriteLoss.NONE) {
+                t.node.members.values().forEach(member -> MemberSession.proceed(t, member));
+            } else if (t.hasRandom()) {
+                // A primary that has kept its role through a failed write-back is the only member in sync.
+                LossMarking.branch(t);
+            }
+        }
+        InSyncSet.proceed(t);
+        updateState(t);
+    }
+
+    private static void updateState(Transition t) {
+        Optional<String> hold = InSyncSet.holdReason(t.node);
+        if (hold.isPresent() && t.node.state == State.WAITING) {
+            return;
+        }
+        List<MemberStatus> behind = t.node.members().stream()
+                .filter(it -> it.condition() != MemberStatus.Condition.IN_SYNC)
+                .toList();
+        Optional<MemberStatus> absent =
+                behind.stream().filter(it -> it.session().isEmpty()).findFirst();
+        if (absent.isPresent()) {
+            String reason = absent.get().member().name() + " is not connected";
+            absent.get()
+                    .error()
+                    .ifPresentOrElse(
+                            error -> t.degradeTo(State.DEGRADED, reason + ": " + error),
+                            () -> t.become(State.DEGRADED, reason));
+        } else if (behind.isEmpty()) {
+            t.become(State.RUNNING, "all members are in sync");
+        } else {
+            t.become(State.SYNCING, "resync of " + behind.getFirst().member().name());
+        }
+    }
+}

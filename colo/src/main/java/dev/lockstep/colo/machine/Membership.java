@@ -1,0 +1,200 @@
+package dev.lockstep.colo.machine;
+
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+
+/// The membership record of a volume. The arbiter holds it and changes it only by compare-and-swap, and each member
+/// keeps a copy in its state file.
+///
+/// @param version increases by one with each change
+/// @param inSync the members that have every acknowledged write. Only they may be promoted
+/// @param newcomers the members that have never been in sync
+/// @param minReplicas below how many members in sync writes wait; 0 for the default, or [#ALL]
+/// @param writers the hosts whose clients may write; empty for all
+public record Membership(
+        long version,
+        String primary,
+        List<Member> members,
+        Set<String> inSync,
+        Set<String> newcomers,
+        int minReplicas,
+        Set<String> writers) {
+    /// The most members that a volume keeps. One more is allowed as a newcomer, so that a replica can move.
+    public static final int MEMBERS_MAX = 5;
+
+    /// The value of `minReplicas` that requires every member except newcomers.
+    public static final int ALL = -1;
+
+    /// The space for the text form in a slot of the state file.
+    private static final int TEXT_BYTES_MAX = 1400;
+
+    private static final int FIELDS = 7;
+    private static final Pattern WRITER = Pattern.compile("[!-~&&[^,;]]+");
+
+    /// @throws IllegalArgumentException if the record contradicts itself or is too large
+    public Membership {
+        members = List.copyOf(members);
+        inSync = sorted(inSync);
+        newcomers = sorted(newcomers);
+        writers = sorted(writers);
+        Set<String> names = members.stream().map(Member::name).collect(Collectors.toSet());
+        check(names.size() == members.size(), "two members have the same name");
+        check(
+                members.stream().map(Member::monitor).distinct().count() == members.size(),
+                "two members have the same address");
+        check(
+                members.size() <= MEMBERS_MAX + 1,
+                "a volume has at most %d members, and one more while a replica moves".formatted(MEMBERS_MAX));
+        check(
+                inSync.contains(primary) && names.containsAll(inSync) && names.containsAll(newcomers),
+                "the record names an unknown member");
+        check(
+                minReplicas >= ALL && minReplicas <= members.size(),
+                "the minimum number of replicas must be between 1 and the number of members");
+        check(writers.stream().allMatch(WRITER.asMatchPredicate()), "the name of a host that may write is invalid");
+        check(
+                text(version, primary, members, inSync, newcomers, minReplicas, writers)
+                                .length()
+                        <= TEXT_BYTES_MAX,
+                "the members' names and addresses are too long together; use shorter ones");
+    }
+
+    private static void check(boolean valid, String message) {
+        if (!valid) {
+            throw new IllegalArgumentException(message);
+        }
+    }
+
+    private static Set<String> sorted(Set<String> names) {
+        return Collections.unmodifiableSet(new TreeSet<>(names));
+    }
+
+    /// Returns the first record of a volume whose only copy is on `founder`.
+    static Membership first(String founder, List<Member> members, int minReplicas) {
+        Set<String> others = members.stream()
+                .map(Member::name)
+                .filter(name -> !name.equals(founder))
+                .collect(Collectors.toSet());
+        return new Membership(1, founder, members, Set.of(founder), others, minReplicas, Set.of());
+    }
+
+    /// Returns the member with a name.
+    public Optional<Member> member(String name) {
+        return members.stream().filter(member -> member.name().equals(name)).findFirst();
+    }
+
+    /// Returns how many members must be in sync for a write. The default is 1 for up to two members and 2 for more,
+    /// not counting newcomers.
+    public int minimum() {
+        int established = members.size() - newcomers.size();
+        return minReplicas == ALL ? established : minReplicas > 0 ? minReplicas : established > 2 ? 2 : 1;
+    }
+
+    /// Returns the next version, with another primary and in-sync set.
+    Membership next(String nextPrimary, Set<String> nextInSync) {
+        return new Membership(
+                version + 1, nextPrimary, members, nextInSync, without(newcomers, nextInSync), minReplicas, writers);
+    }
+
+    /// Returns the next version, with a newcomer.
+    Membership adding(Member member) {
+        List<Member> all = Stream.concat(members.stream(), Stream.of(member)).toList();
+        Set<String> added = new TreeSet<>(newcomers);
+        added.add(member.name());
+        return new Membership(version + 1, primary, all, inSync, added, minReplicas, writers);
+    }
+
+    /// Returns the next version, without a member.
+    Membership removing(String name) {
+        List<Member> rest =
+                members.stream().filter(member -> !member.name().equals(name)).toList();
+        return new Membership(
+                version + 1,
+                primary,
+                rest,
+                without(inSync, Set.of(name)),
+                without(newcomers, Set.of(name)),
+                minReplicas,
+                writers);
+    }
+
+    /// Returns the next version, with other settings.
+    Membership setting(int nextMinReplicas, Set<String> nextWriters) {
+        return new Membership(version + 1, primary, members, inSync, newcomers, nextMinReplicas, nextWriters);
+    }
+
+    private static Set<String> without(Set<String> names, Set<String> removed) {
+        return names.stream().filter(name -> !removed.contains(name)).collect(Collectors.toSet());
+    }
+
+    /// Returns the record as one line, which etcd, the state file and the link protocol hold:
+    ///
+    ///     1 VERSION PRIMARY in-sync=A,B newcomers=C min=0 writers= members=A,LISTEN,MONITOR;B,...
+    ///
+    /// The first number is the version of this format.
+    public String format() {
+        return text(version, primary, members, inSync, newcomers, minReplicas, writers);
+    }
+
+    private static String text(
+            long version,
+            String primary,
+            List<Member> members,
+            Set<String> inSync,
+            Set<String> newcomers,
+            int minReplicas,
+            Set<String> writers) {
+        return String.join(
+                " ",
+                "1",
+                Long.toString(version),
+                primary,
+                "in-sync=" + String.join(",", inSync),
+                "newcomers=" + String.join(",", newcomers),
+                "min=" + minReplicas,
+                "writers=" + String.join(",", writers),
+                members.stream()
+                        .map(it -> String.join(",", it.name(), it.listen(), it.monitor()))
+                        .collect(Collectors.joining(";", "members=", "")));
+    }
+
+    /// Reads what [#format] writes.
+    ///
+    /// @throws IllegalArgumentException if the text is malformed
+    public static Membership parse(String text) {
+        List<String> words = List.of(text.split(" ", -1));
+        check(words.size() == FIELDS + 1 && words.getFirst().equals("1"), "not a membership record of format 1");
+        List<Member> members = new ArrayList<>();
+        for (String member : value(words.get(FIELDS), "members").split(";", -1)) {
+            String[] parts = member.split(",", -1);
+            check(parts.length == 3, "a member needs a name and two addresses");
+            members.add(new Member(parts[0], parts[1], parts[2]));
+        }
+        return new Membership(
+                Long.parseLong(words.get(1)),
+                words.get(2),
+                members,
+                names(words.get(3), "in-sync"),
+                names(words.get(4), "newcomers"),
+                Integer.parseInt(value(words.get(5), "min")),
+                names(words.get(6), "writers"));
+    }
+
+    private static String value(String word, String key) {
+        check(word.startsWith(key + "="), "'%s' is missing".formatted(key));
+        return word.substring(key.length() + 1);
+    }
+
+    private static Set<String> names(String word, String key) {
+        return Stream.of(value(word, key).split(",", -1))
+                .filter(name -> !name.isEmpty())
+                .collect(Collectors.toSet());
+    }
+}

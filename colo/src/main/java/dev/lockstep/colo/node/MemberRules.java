@@ -1,0 +1,99 @@
+package dev.lockstep.colo.node;
+
+import dev.lockstep.colo.OptionRules;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Enrolment;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.MemberSettings;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.OnPeerLoss;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.util.Optional;
+import java.util.Set;
+
+/// Checks that a node's options allow it to be a member of a volume with a membership record.
+final class MemberRules {
+    private MemberRules() {}
+
+    /// Returns the peer of a pair as a member that is named after its address; empty if that cannot be stored.
+    static Optional<Member> asMember(Peer peer) {
+        Address listen = peer.target().address();
+        String name = listen instanceof Address.Unix
+                ? "node-" + Integer.toHexString(listen.toString().hashCode())
+                : listen.toString();
+        try {
+            return Optional.of(
+                    new Member(name, listen.toString(), peer.monitor().toString()));
+        } catch (IllegalArgumentException _) {
+            return Optional.empty();
+        }
+    }
+
+    /// Checks the options that concern members.
+    ///
+    /// @throws IllegalArgumentException if they contradict each other or the other options
+    static void check(NodeOptions options) {
+        MemberSettings members = options.settings.members();
+        require(
+                members.minReplicas() == 0 || options.settings.onPeerLoss() == OnPeerLoss.CONTINUE,
+                "--on-peer-loss stop requires every member, so it excludes --min-replicas");
+        if (members.self().isEmpty()) {
+            require(members.minReplicas() == 0, "--min-replicas needs --member; a pair has --on-peer-loss");
+            return;
+        }
+        String self = members.self().get();
+        obstacle(options).ifPresent(reason -> require(false, reason));
+        require(
+                members.members().stream().anyMatch(it -> it.name().equals(self)),
+                "--node %s is not one of the members".formatted(self));
+        require(
+                members.minReplicas() <= members.members().size(),
+                "--min-replicas is greater than the number of members");
+        Membership _ = new Membership(1, self, members.members(), Set.of(self), Set.of(), 0, Set.of());
+        members.members().forEach(MemberRules::checkAddresses);
+    }
+
+    /// @throws IllegalArgumentException if an address of the member is malformed
+    static void checkAddresses(Member member) {
+        OptionRules.checkDistinct(
+                "the address of " + member.name(),
+                Address.parse(member.listen()),
+                "its monitor",
+                Address.parse(member.monitor()));
+    }
+
+    /// Checks the options against what the state file says about members.
+    static void check(NodeOptions options, Enrolment stored) throws IOException {
+        Optional<String> self = options.settings.members().self();
+        if (self.filter(name -> !name.equals(stored.name())).isPresent()) {
+            throw new IOException(
+                    "state file %s belongs to the member %s, and this node is configured as %s; correct --node, or give it the right disk"
+                            .formatted(options.state, stored.name(), self.get()));
+        }
+        Optional<String> obstacle = stored.membership().flatMap(_ -> obstacle(options));
+        if (obstacle.isPresent()) {
+            throw new IOException(
+                    "state file %s belongs to a volume with members: %s".formatted(options.state, obstacle.get()));
+        }
+    }
+
+    private static Optional<String> obstacle(NodeOptions options) {
+        if (options.arbiter == null) {
+            return Optional.of(
+                    "members need an arbiter, which holds their membership record; pass --arbiter etcd://HOST:PORT");
+        }
+        if (options.role.isPresent()) {
+            return Optional.of("members choose their roles themselves; run `lockstep colo node`");
+        }
+        return Optional.of("members need --mode sync; the other modes have two nodes")
+                .filter(_ -> options.settings.mode().mode() != Mode.SYNC);
+    }
+
+    private static void require(boolean valid, String message) {
+        if (!valid) {
+            throw new IllegalArgumentException(message);
+        }
+    }
+}
