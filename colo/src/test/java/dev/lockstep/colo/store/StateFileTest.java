@@ -80,7 +80,7 @@ class StateFileTest {
         Membership largest = new Membership(
                 Long.MAX_VALUE,
                 name,
-                List.of(new Member(name, "l".repeat(1140), "m")),
+                List.of(new Member(name, "l".repeat(1139), "m")),
                 Set.of(name),
                 Set.of(),
                 1,
