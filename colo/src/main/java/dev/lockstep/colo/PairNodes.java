@@ -42,6 +42,7 @@ import org.slf4j.LoggerFactory;
 /// | | `hidden-disk` | the disk as it was at the current checkpoint |
 /// | `local` | `secondary-disk` | this node's disk |
 /// | `remote` | | the peer's disk, during a session |
+/// | `remote-NAME` | | instead of `remote`, the disk of each member that has a session |
 ///
 /// With several disks, each has a node of its own name, and the nodes in the table are their concatenation.
 ///
@@ -52,7 +53,7 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class PairNodes implements AutoCloseable {
     /// The node name of the peer's disk.
-    public static final String REMOTE = "remote";
+    private static final String REMOTE = "remote";
 
     /// The node name of a primary's local disk.
     public static final String LOCAL = "local";
@@ -306,16 +307,28 @@ public final class PairNodes implements AutoCloseable {
         current.guest().fail(new BlockException(Kind.GONE, "this node has stopped serving the disk"));
     }
 
-    /// Adds the peer's disk below the pair's node, and returns the edge to it.
-    public Gate attach(BlockDevice remote) throws BlockException {
-        Node node = new Node(free(REMOTE), "nbd", remote.description(), remote, Map.of());
+    /// Returns the node name of a member's disk, or of the peer's for the empty name.
+    public static String remoteName(String member) {
+        return member.isEmpty() ? REMOTE : REMOTE + "-" + member;
+    }
+
+    /// Adds a member's disk below the pair's node, and returns the edge to it.
+    public Gate attach(String member, BlockDevice remote) throws BlockException {
+        Node node = new Node(free(remoteName(member)), "nbd", remote.description(), remote, Map.of());
         graph.add(node);
         Gate edge = connect(node);
-        graph.adopt(Objects.requireNonNull(served).top(), REMOTE, edge);
+        graph.adopt(Objects.requireNonNull(served).top(), remoteName(member), edge);
         return edge;
     }
 
-    /// Takes the peer's disk from the pair's node and frees its name. It does not block.
+    /// Names an attached disk after a member. It does not block.
+    public void relink(String member, Gate remote) {
+        unlink(remote);
+        graph.rename(target(remote), free(remoteName(member)), "nbd");
+        graph.adopt(Objects.requireNonNull(served).top(), remoteName(member), remote);
+    }
+
+    /// Takes a peer's disk from the pair's node and frees its name. It does not block.
     public void unlink(Gate remote) {
         Served current = served;
         if (current != null) {

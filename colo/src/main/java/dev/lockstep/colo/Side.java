@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import com.fasterxml.jackson.annotation.JsonInclude;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.file.CacheMode;
@@ -40,10 +41,26 @@ public interface Side extends AutoCloseable {
     /// A range of the disk, in bytes.
     record Range(long offset, long length) {}
 
-    /// The result of comparing a part of both disks.
+    /// The outcome of a vote on a range in which the copies of a volume differ.
+    ///
+    /// @param majority whether more than half of the in-sync copies agree. If not, a repair changes nothing
+    /// @param minority the members whose copies differ from the majority or cannot be read
+    record Vote(long offset, long length, boolean majority, List<String> minority) {}
+
+    /// The result of comparing a part of the disks.
     ///
     /// @param endBytes the offset at which the comparison ended, and the next one should begin
-    record Verified(long endBytes, long diskBytes, List<Range> differing) {}
+    /// @param votes one for each differing range, on a volume with more than two members; otherwise empty
+    record Verified(
+            long endBytes,
+            long diskBytes,
+            List<Range> differing,
+            @JsonInclude(JsonInclude.Include.NON_EMPTY) List<Vote> votes) {
+        /// Creates the result of a pair, which does not vote.
+        public Verified(long endBytes, long diskBytes, List<Range> differing) {
+            this(endBytes, diskBytes, differing, List.of());
+        }
+    }
 
     /// Returns a snapshot of the node's status. It never waits for I/O or for the peer.
     Status status();
@@ -88,10 +105,10 @@ public interface Side extends AutoCloseable {
         throw SideQueries.unsupported("colo-set-resync-rate");
     }
 
-    /// Compares both disks of a running pair from an offset on, for about a second. Rejected on a
-    /// secondary.
+    /// Compares the in-sync disks from an offset on, for about a second. Rejected on a secondary.
     ///
-    /// @param repair whether to copy the ranges that differ to the secondary
+    /// @param repair whether to copy the ranges that differ to the secondary. With more than two members,
+    ///     the copies of the minority are rewritten instead, even the primary's
     default Verified verify(long offset, boolean repair) throws IOException {
         throw SideQueries.unsupported("colo-verify");
     }

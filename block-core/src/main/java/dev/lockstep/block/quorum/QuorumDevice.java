@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
 /// A device that keeps identical copies of a disk on several children. See the package description.
 public final class QuorumDevice implements BlockDevice {
@@ -226,7 +227,13 @@ public final class QuorumDevice implements BlockDevice {
                 voters,
                 (index, child) -> child.gate().read(offset, answers.get(index).duplicate()));
         reportFailures(Operation.READ, ballot, offset, length);
-        int winner = winner(ballot, answers);
+        List<@Nullable ByteBuffer> votes = new ArrayList<>(answers);
+        for (int index = 0; index < votes.size(); index++) {
+            if (ballot.failed(index)) {
+                votes.set(index, null);
+            }
+        }
+        int winner = ReadVote.winner(votes, options.threshold());
         if (ballot.successes() < options.threshold() || winner < 0) {
             listener.accept(new QuorumEvent.Failure(name, offset, length));
             throw ballot.successes() < options.threshold()
@@ -244,24 +251,6 @@ public final class QuorumDevice implements BlockDevice {
         } else {
             target.put(majority.duplicate());
         }
-    }
-
-    /// Returns the index of the first result with the most votes, or -1 if it misses the threshold.
-    private int winner(Ballot ballot, List<ByteBuffer> answers) {
-        int winner = -1;
-        long most = options.threshold() - 1L;
-        for (int index = 0; index < answers.size(); index++) {
-            long votes = 0;
-            for (int other = 0; other < answers.size(); other++) {
-                boolean counts = !ballot.failed(index) && !ballot.failed(other);
-                votes += counts && answers.get(index).equals(answers.get(other)) ? 1 : 0;
-            }
-            if (votes > most) {
-                most = votes;
-                winner = index;
-            }
-        }
-        return winner;
     }
 
     private void outvoted(QuorumChild child, long offset, ByteBuffer majority) {

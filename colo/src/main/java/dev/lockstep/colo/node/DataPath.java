@@ -13,14 +13,15 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.primary.LocalDisk;
 import dev.lockstep.colo.primary.OutOfSyncTracker;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.colo.primary.RequestSplitter;
 import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import java.io.IOException;
+import java.util.function.Function;
 import java.util.function.LongSupplier;
-import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// The devices between a node's graph and its disk, for one disk size and until the next demotion.
@@ -36,6 +37,7 @@ final class DataPath implements AutoCloseable {
     private final Gate rawDisk;
     private final WatchedDisk.Device watched;
     private final Gate disk;
+    private final Gate unreported;
     private final OutOfSyncTracker outOfSync;
     private final SecondaryExecutor secondary;
     private final GuestGate guest;
@@ -61,11 +63,12 @@ final class DataPath implements AutoCloseable {
         rawDisk = options.diskDecorator.apply(nodes.disk());
         watched = watch.watch(rawDisk);
         disk = new Gate(watched);
+        unreported = new Gate(watched.unreported());
         local = disk;
         guest = new GuestGate(disk);
         outOfSync = OutOfSyncTracker.open(options.state, nodes, watched);
         try {
-            secondary = new SecondaryExecutor(host, disk, guest, options.buffers);
+            secondary = new SecondaryExecutor(host, new LocalDisk(disk, unreported, outOfSync), guest, options.buffers);
         } catch (IOException e) {
             outOfSync.close();
             throw e;
@@ -74,6 +77,7 @@ final class DataPath implements AutoCloseable {
 
     /// Adds the path to the graph, and returns the edge that the clients use.
     Gate serve(ReplicaState node) throws BlockException {
+        followMembers(node);
         if (node.role() == Role.SECONDARY || node.state() == State.FAILING_OVER) {
             secondary.restore(node);
         }
@@ -83,6 +87,12 @@ final class DataPath implements AutoCloseable {
                 options.buffers.place());
         edge = served;
         return served;
+    }
+
+    private void followMembers(ReplicaState node) {
+        if (node.hasMembers()) {
+            outOfSync.useMembers();
+        }
     }
 
     SecondaryExecutor secondary() {
@@ -105,6 +115,7 @@ final class DataPath implements AutoCloseable {
     }
 
     void installed(ReplicaState node) {
+        followMembers(node);
         PrimaryExecutor current = primary;
         if (current != null) {
             current.installed(node);
@@ -128,15 +139,15 @@ final class DataPath implements AutoCloseable {
         }
     }
 
-    void carryOut(Action action, Actor actor, Supplier<Peer> peer) {
+    void carryOut(Action action, Actor actor, Function<String, Peer> peers) {
         PrimaryExecutor current = primary;
         if (current != null && current.carryOut(action)) {
             return;
         }
         switch (action) {
-            case Action.Commit(long ticket) -> commit(ticket, actor, peer);
+            case Action.Commit(long ticket) -> commit(ticket, actor, peers);
             case Action.DropBuffers _ -> {
-                promote(actor, peer);
+                promote(actor, peers);
                 secondary
                         .buffers()
                         .ifPresent(it -> Thread.ofVirtual().name("colo-settle").start(it::settle));
@@ -151,9 +162,9 @@ final class DataPath implements AutoCloseable {
     }
 
     /// Serves the disk as the primary, unless the path does so already. The guest is drained.
-    void promote(Actor actor, Supplier<Peer> peer) {
+    void promote(Actor actor, Function<String, Peer> peers) {
         if (primary == null) {
-            guest.serve(newPrimary(actor, peer));
+            guest.serve(newPrimary(actor, peers));
             secondary.buffers().ifPresent(CheckpointBuffers::discard);
             guest.release();
             nodes.promote();
@@ -161,7 +172,7 @@ final class DataPath implements AutoCloseable {
     }
 
     /// Commits the buffers. The guest waits at its gate until the requests to the old device have completed.
-    private void commit(long ticket, Actor actor, Supplier<Peer> peer) {
+    private void commit(long ticket, Actor actor, Function<String, Peer> peers) {
         BlockDevice device;
         if (primary == null) {
             guest.gate().shut();
@@ -170,7 +181,7 @@ final class DataPath implements AutoCloseable {
                 droppedBytes = buffers.hiddenBytes();
                 local = buffers.beginCommit();
             });
-            device = newPrimary(actor, peer);
+            device = newPrimary(actor, peers);
             nodes.promote();
         } else {
             device = null;
@@ -180,18 +191,17 @@ final class DataPath implements AutoCloseable {
                 guest.serve(device);
                 guest.gate().open();
             }
-            secondary.commit(outOfSync);
+            secondary.commit();
         });
     }
 
-    private BlockDevice newPrimary(Actor actor, Supplier<Peer> peer) {
+    private BlockDevice newPrimary(Actor actor, Function<String, Peer> peers) {
         PrimaryExecutor created = new PrimaryExecutor(
                 nodes,
-                local,
-                outOfSync,
+                new LocalDisk(local, unreported, outOfSync),
                 guest,
-                peer,
-                new PrimaryExecutor.Settings(options.ioTimeout, options.clearInterval, resyncRate),
+                peers,
+                new PrimaryExecutor.Settings(options.ioTimeout, options.clearInterval, resyncRate, options.verifyEvery),
                 actor::post,
                 monitor::report);
         created.pair().limitHold(options.clientTimeoutNanos);

@@ -31,6 +31,7 @@ import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.util.List;
+import java.util.NoSuchElementException;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import java.util.stream.Collectors;
@@ -161,8 +162,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         return reporter;
     }
 
-    private Peer requirePeer() {
-        return peer.peer().orElseThrow();
+    private Peer requirePeer(String member) {
+        return peer.peer(member).orElseThrow(() -> new NoSuchElementException(member + " is no longer a member"));
     }
 
     private Optional<Peer> silentPrimary() {

@@ -74,6 +74,7 @@ public final class NodeOptions {
     final Duration ioTimeout;
     final long resyncRate;
     final Duration clearInterval;
+    final @Nullable Duration verifyEvery;
     final long clientTimeoutNanos;
     final boolean primaryFollowsWriter;
     final Map<Role, String> hooks;
@@ -104,6 +105,7 @@ public final class NodeOptions {
         ioTimeout = given.ioTimeout;
         resyncRate = given.resyncRate;
         clearInterval = given.clearInterval;
+        verifyEvery = given.verifyEvery;
         primaryFollowsWriter = given.primaryFollowsWriter;
         hooks = Map.copyOf(given.hooks);
         hookTimeout = given.hookTimeout;
@@ -209,6 +211,7 @@ public final class NodeOptions {
         Mode mode = settings.mode().mode();
         OptionRules.checkTimeout(ioTimeout);
         check(resyncRate >= 0, "--resync-rate must not be negative");
+        check(verifyEvery == null || verifyEvery.isPositive(), "--verify-every must be positive");
         check(
                 given.heartbeatTimeout.compareTo(HEARTBEAT_TIMEOUT_MIN) >= 0,
                 "--heartbeat-timeout must be at least 0.5 seconds");
@@ -259,6 +262,7 @@ public final class NodeOptions {
         private boolean autoResync;
         private long resyncRate;
         private Duration clearInterval = Duration.ofSeconds(20);
+        private @Nullable Duration verifyEvery;
         private Duration ioTimeout = OptionRules.IO_TIMEOUT_DEFAULT;
         private Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
         private Optional<Duration> clientTimeout = Optional.empty();
@@ -366,6 +370,13 @@ public final class NodeOptions {
         /// Limits a resync to this many bytes per second. The default is 0, for no limit.
         public Builder resyncRate(long bytesPerSecond) {
             this.resyncRate = bytesPerSecond;
+            return this;
+        }
+
+        /// Compares the in-sync copies in the background while the node is the primary, at up to 32 MiB/s, with this
+        /// pause between passes. Differences are reported, not repaired. By default nothing is compared.
+        public Builder verifyEvery(Duration pause) {
+            this.verifyEvery = pause;
             return this;
         }
 

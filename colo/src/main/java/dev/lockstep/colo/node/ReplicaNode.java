@@ -272,7 +272,7 @@ public final class ReplicaNode implements Side {
     @Override
     public Verified verify(long offset, boolean repair) throws IOException {
         awaitRunningPair();
-        return primary().pair().verify(offset, repair);
+        return primary().verify(offset, repair);
     }
 
     @Override

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -158,17 +159,36 @@ final class WatchedDisk {
             }
         }
 
+        /// Returns a view whose read errors are only thrown. A read that times out is still reported.
+        BlockDevice unreported() {
+            return new FilterDevice(this) {
+                @Override
+                public void read(long offset, ByteBuffer target) throws BlockException {
+                    readUnreported(new Failure(offset, target.remaining(), false), target);
+                }
+            };
+        }
+
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
-            int length = target.remaining();
-            Failure range = new Failure(offset, length, false);
+            Failure range = new Failure(offset, target.remaining(), false);
+            try {
+                readUnreported(range, target);
+            } catch (BlockException e) {
+                failed(range, e);
+                throw e;
+            }
+        }
+
+        private void readUnreported(Failure range, ByteBuffer target) throws BlockException {
+            long offset = range.offset();
             if (!abandonsReads) {
-                start(name, range, () -> child.read(offset, target)).await(false);
+                start(name, range, () -> child.read(offset, target)).join(false);
                 return;
             }
             // An abandoned read must not fill a buffer that its caller has reused. Its own is not returned to the pool.
-            ByteBuffer own = buffers.take(length);
-            start(name, range, () -> child.read(offset, own)).await();
+            ByteBuffer own = buffers.take(target.remaining());
+            start(name, range, () -> child.read(offset, own)).join(true);
             target.put(own.flip());
             buffers.release(own);
         }
@@ -333,15 +353,11 @@ final class WatchedDisk {
                 return done && failure == null;
             }
 
+            /// Waits for a request to the disk, and reports its failure.
             @Override
             public void await() throws BlockException {
-                await(true);
-            }
-
-            /// Waits for a request to the disk, and reports its failure.
-            void await(boolean abandonable) throws BlockException {
                 try {
-                    join(abandonable);
+                    join(true);
                 } catch (BlockException e) {
                     failed(operation.range(), e);
                     throw e;

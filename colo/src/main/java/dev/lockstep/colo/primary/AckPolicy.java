@@ -2,19 +2,22 @@ package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.machine.Acknowledgement;
+import dev.lockstep.colo.machine.Nonce;
+import java.util.List;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/// The condition for acknowledging a pair's requests, and the wait for a change of it. Thread-safe.
+/// The attached peers, the condition for acknowledging requests, and the wait for a change of either. Thread-safe.
 final class AckPolicy {
     /// Guards: every change of `policy` and `aborted`. `decided` wakes requests that wait for one.
     private final ReentrantLock lock = new ReentrantLock();
 
     private final Condition decided = lock.newCondition();
-    private volatile Policy policy = new Policy(Acknowledgement.LOCAL_ONLY, null);
+    private volatile Policy policy = Policy.of(Acknowledgement.LOCAL_ONLY, List.of());
     private volatile @Nullable BlockException aborted;
 
     /// How long a request waits for a decision before it fails.
@@ -22,11 +25,33 @@ final class AckPolicy {
 
     /// A snapshot of the policy, which each request reads once.
     ///
-    /// @param replica the attached peer; null if there is none
-    record Policy(Acknowledgement needed, @Nullable AttachedPeer replica) {
-        /// Returns whether a request that reached the local disk but not `missed` may be acknowledged.
-        boolean permits(@Nullable AttachedPeer missed) {
-            return needed.isLocalOnly() || (!needed.holds() && replica != null && replica != missed);
+    /// @param peers the attached peers, to which every request goes
+    /// @param isSteady whether requests are acknowledged, and by exactly the attached peers
+    record Policy(Acknowledgement needed, List<AttachedPeer> peers, boolean isSteady) {
+        static Policy of(Acknowledgement needed, List<AttachedPeer> peers) {
+            return new Policy(
+                    needed,
+                    peers,
+                    !needed.holds()
+                            && needed.sessions().size() == peers.size()
+                            && peers.stream().allMatch(peer -> needed.sessions().contains(peer.session)));
+        }
+
+        /// Returns whether a request that the local disk has completed may be acknowledged.
+        boolean permits(ReplicatedRequest request) {
+            for (Nonce session : needed.sessions()) {
+                if (!request.isDoneOn(session)) {
+                    return false;
+                }
+            }
+            return !needed.holds();
+        }
+
+        /// Returns the peers that must complete a request, and were attached after it began.
+        List<AttachedPeer> missedBy(ReplicatedRequest request) {
+            return peers.stream()
+                    .filter(peer -> needed.sessions().contains(peer.session) && !request.wasSentTo(peer.session))
+                    .toList();
         }
     }
 
@@ -34,14 +59,19 @@ final class AckPolicy {
         return policy;
     }
 
-    /// Attaches a peer, or none.
-    void peer(@Nullable AttachedPeer replica) {
-        change(now -> new Policy(now.needed, replica));
+    void attach(AttachedPeer peer) {
+        change(now -> Policy.of(
+                now.needed, Stream.concat(now.peers.stream(), Stream.of(peer)).toList()));
+    }
+
+    void detach(AttachedPeer peer) {
+        change(now -> Policy.of(
+                now.needed, now.peers.stream().filter(it -> it != peer).toList()));
     }
 
     /// Sets the condition for all requests, including those that wait.
     void need(Acknowledgement needed) {
-        change(now -> new Policy(needed, now.replica));
+        change(now -> needed.equals(now.needed) ? now : Policy.of(needed, now.peers));
     }
 
     /// Fails all present and future waits. Used at shutdown.
@@ -55,26 +85,32 @@ final class AckPolicy {
         }
     }
 
-    /// Waits until a request that reached only the local disk may be acknowledged.
-    ///
-    /// @param missed the peer that failed it; null if there was none. A peer attached later receives it
-    ///     in its resync
-    void awaitAcknowledgement(@Nullable AttachedPeer missed) throws BlockException {
-        if (policy.needed.isLocalOnly()) {
+    /// Waits until a request that the local disk has completed may be acknowledged, and meanwhile sends it to the
+    /// required peers that it has missed. The caller keeps other writes from its range.
+    void awaitAcknowledgement(ReplicatedRequest request, PairListener listener) throws BlockException {
+        if (policy.permits(request)) {
             return;
         }
-        awaitUntil(now -> now.permits(missed));
+        long begin = System.nanoTime();
+        while (true) {
+            Policy now = awaitUntil(
+                    it -> it.permits(request) || !it.missedBy(request).isEmpty(), begin);
+            if (now.permits(request)) {
+                return;
+            }
+            request.runOn(now.missedBy(request)).loseFailedPeers(listener);
+        }
     }
 
     /// Delays a new request while writes are suspended.
     void awaitNoHold() throws BlockException {
         if (policy.needed.holds()) {
-            awaitUntil(now -> !now.needed.holds());
+            Policy _ = awaitUntil(now -> !now.needed.holds(), System.nanoTime());
         }
     }
 
-    private void awaitUntil(Predicate<Policy> decision) throws BlockException {
-        long begin = System.nanoTime();
+    /// @param begin when the request began to wait, by [System#nanoTime]
+    private Policy awaitUntil(Predicate<Policy> decision, long begin) throws BlockException {
         boolean interrupted = false;
         lock.lock();
         try {
@@ -95,6 +131,7 @@ final class AckPolicy {
                     interrupted = true;
                 }
             }
+            return policy;
         } finally {
             lock.unlock();
             if (interrupted) {

@@ -2,12 +2,18 @@ package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.machine.Nonce;
 import java.util.concurrent.atomic.AtomicBoolean;
+import org.jspecify.annotations.Nullable;
 
-/// One attachment of a peer: its gate, and whether it has been lost. A peer that returns gets a new
-/// instance.
+/// One attachment of a peer: its gate, and whether it has been lost. A peer that returns has a new session, and gets a
+/// new instance.
 final class AttachedPeer {
+    final Nonce session;
     final Gate gate;
+
+    /// The member's name. It changes when a pair is converted to a volume with members.
+    volatile String member;
 
     /// Whether the peer is in sync, apart from requests in flight.
     volatile boolean inSync;
@@ -16,17 +22,38 @@ final class AttachedPeer {
     /// show that the peer has the other writes.
     volatile boolean hasRecentWrites;
 
-    private final AtomicBoolean lost = new AtomicBoolean();
+    /// The throttle of the peer's latest resync, which takes note of the guest's requests.
+    volatile ResyncThrottle throttle = new ResyncThrottle();
 
-    AttachedPeer(Gate gate) {
+    private final AtomicBoolean lost = new AtomicBoolean();
+    private volatile @Nullable Gate checksums;
+
+    AttachedPeer(Nonce session, String member, Gate gate) {
+        this.session = session;
+        this.member = member;
         this.gate = gate;
+    }
+
+    /// Returns the peer's [BlockChecksums]; null if they are not open.
+    @Nullable
+    Gate checksums() {
+        return checksums;
+    }
+
+    /// Sets the peer's [BlockChecksums], which then fail when the peer is lost.
+    void setChecksums(Gate opened) {
+        checksums = opened;
+        BlockException cause = gate.failure();
+        if (cause != null) {
+            opened.fail(cause);
+        }
     }
 
     /// Marks the peer as lost after a failed request. Only the first failure is reported to the
     /// listener.
     void lose(PairListener.Failure failure, PairListener listener) {
         if (lose(failure.cause())) {
-            listener.peerFailed(gate, failure);
+            listener.peerFailed(this, failure);
         }
     }
 
@@ -36,6 +63,10 @@ final class AttachedPeer {
     /// @return whether this was the first call
     boolean lose(BlockException cause) {
         gate.fail(cause);
+        Gate opened = checksums;
+        if (opened != null) {
+            opened.fail(cause);
+        }
         return lost.compareAndSet(false, true);
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -18,6 +19,7 @@ import java.util.Optional;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /// Tracks the clusters that may be out of sync: those written since the last flush that succeeded on
@@ -29,6 +31,9 @@ import org.jspecify.annotations.Nullable;
 ///
 /// The write-intent bitmap is a coarser, durable superset, from which tracking resumes after a crash.
 ///
+/// **Members.** On a volume with members only the write-intent bitmap counts. Every member marks it before it writes
+/// to its disk, so two members differ only within the union of their marks. Only [#sweep] clears marks there.
+///
 /// @hidden
 public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// The granularity of tracking and resync.
@@ -38,7 +43,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// one sync in it.
     private static final long CLEAR_INTERVAL_NANOS = TimeUnit.MINUTES.toNanos(1);
 
-    /// A writer locks its range until it has added it.
+    /// A writer locks its range from before it marks it until it has added it.
     final RangeLock ranges = new RangeLock();
 
     /// The clusters in which a local write failed, so that the disks may differ.
@@ -60,17 +65,25 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     private volatile ClusterBitmap current;
     private volatile boolean peerHoldsRest;
 
+    /// Whether [#invalidate] has been called since the peer was last in sync.
+    private volatile boolean invalidated;
+
     /// Null if the bitmap's file cannot be written.
     private final @Nullable PairIntentLog log;
 
     private long clearedNanos = System.nanoTime();
+
+    private volatile boolean hasMembers;
+
+    /// The marked regions that were idle in the last sweep. Guarded by `baseline`.
+    private BitSet idleInLastSweep = new BitSet();
 
     /// Creates an empty tracker without a write-intent bitmap.
     OutOfSyncTracker(long diskBytes) {
         this(diskBytes, null);
     }
 
-    private OutOfSyncTracker(long diskBytes, @Nullable PairIntentLog log) {
+    OutOfSyncTracker(long diskBytes, @Nullable PairIntentLog log) {
         this.diskBytes = diskBytes;
         this.log = log;
         this.current = emptySet(diskBytes);
@@ -95,6 +108,21 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         return new OutOfSyncTracker(diskBytes, PairIntentLog.open(file, guard, diskBytes, starts));
     }
 
+    /// Follows the rules for a volume with members from now on. Call it before the first baseline of such a volume is
+    /// set: that marks every region, including those of the unmarked writes that are in flight now.
+    public void useMembers() {
+        hasMembers = true;
+    }
+
+    boolean hasMembers() {
+        return hasMembers;
+    }
+
+    /// Returns a view of a secondary's target that marks each write on a volume with members.
+    public BlockDevice marking(BlockDevice target) {
+        return new MarkingFilter(target, this);
+    }
+
     /// Returns the generation in which the peer was last in sync, if the bitmap covers all changes
     /// since.
     public Optional<Nonce> lastSyncedGeneration() {
@@ -109,10 +137,15 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         baseline.acquireUninterruptibly();
         try {
             // A crash right after the change must not turn a partial resync into a full one.
-            return log != null && log.rebase(lastSynced, isAllUncopied());
+            return log != null && log.rebase(lastSynced, !hasMembers && isAllUncopied());
         } finally {
             baseline.release();
         }
+    }
+
+    /// Whether a resync should compare checksums: always with members, and in a pair if no bitmap applied.
+    boolean needsChecksums() {
+        return hasMembers || invalidated;
     }
 
     /// Whether [#invalidate] may have added clusters that have no mark.
@@ -147,7 +180,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
 
     /// Returns the marked regions that have not been written since the previous call.
     BitSet idleRegions() {
-        return log == null ? new BitSet() : log.idleRegions();
+        return log == null || hasMembers ? new BitSet() : log.idleRegions();
     }
 
     /// Whether one of the regions has a write that no flush has covered yet.
@@ -155,9 +188,9 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         return regions.stream().anyMatch(region -> !noneIn(current, region));
     }
 
-    /// Durably clears the marks of those of the regions that are in sync.
+    /// Durably clears the marks of those of the regions that are in sync in a pair.
     void clearMarks(BitSet regions) throws BlockException {
-        if (log == null) {
+        if (log == null || hasMembers) {
             return;
         }
         baseline.acquireUninterruptibly();
@@ -173,6 +206,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         lock.lock();
         try (var idle = ranges.tryShared((long) region * WriteIntentFile.REGION_BYTES, WriteIntentFile.REGION_BYTES)) {
             if (idle != null
+                    && !hasMembers
                     && noneIn(current, region)
                     && noneIn(differing, region)
                     && aside.stream().allMatch(set -> noneIn(set, region))) {
@@ -180,6 +214,36 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
             }
         } finally {
             lock.unlock();
+        }
+    }
+
+    /// Durably clears the marks of the regions that were idle in this sweep and in the previous one. Every member has
+    /// flushed the writes that were in flight after the previous sweep.
+    public void sweep() throws BlockException {
+        if (log == null) {
+            return;
+        }
+        baseline.acquireUninterruptibly();
+        try {
+            BitSet idle = new BitSet();
+            marked(0, diskBytes).stream().filter(region -> sweep(log, region)).forEach(idle::set);
+            idleInLastSweep = idle;
+        } finally {
+            baseline.release();
+        }
+        log.flush();
+    }
+
+    /// Returns whether a marked region is idle and keeps its mark.
+    private boolean sweep(PairIntentLog marks, int region) {
+        try (var unused =
+                ranges.tryShared((long) region * WriteIntentFile.REGION_BYTES, WriteIntentFile.REGION_BYTES)) {
+            boolean idle = unused != null && marks.isIdle(region) && noneIn(differing, region);
+            if (idle && idleInLastSweep.get(region)) {
+                marks.clear(region);
+                return false;
+            }
+            return idle;
         }
     }
 
@@ -199,10 +263,17 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         ClusterBitmap all = emptySet(diskBytes);
         all.set(0, all.size());
         replaceUncopied(all);
+        invalidated = true;
     }
 
-    /// Returns the clusters that a new resync must copy. They stay out of sync until it clears them in that set.
-    ClusterBitmap beginResync() {
+    /// Returns the clusters that a new resync must copy. In a pair they stay out of sync until it clears them in that
+    /// set.
+    ///
+    /// @param peerRegions the marks of a member; empty if it has no write-intent bitmap
+    ClusterBitmap beginResync(Optional<BitSet> peerRegions) {
+        if (hasMembers) {
+            return union(diverged().map(Diverged::regions), peerRegions);
+        }
         lock.lock();
         try {
             replaceUncopied(all());
@@ -213,10 +284,25 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         }
     }
 
+    /// Returns the clusters in either set of regions, or all clusters if a set is unknown.
+    private ClusterBitmap union(Optional<BitSet> ours, Optional<BitSet> theirs) {
+        ClusterBitmap union = emptySet(diskBytes);
+        if (ours.isEmpty() || theirs.isEmpty()) {
+            union.set(0, union.size());
+            return union;
+        }
+        long clusters = WriteIntentFile.REGION_BYTES / CLUSTER_BYTES;
+        IntStream.concat(ours.get().stream(), theirs.get().stream())
+                .filter(region -> region * clusters < union.size())
+                .forEach(region -> union.set(region * clusters, Math.min(union.size(), (region + 1) * clusters)));
+        return union;
+    }
+
     /// Records that the peer has everything, although not all of it may be flushed.
     void peerInSync() {
         replaceUncopied(emptySet(diskBytes));
         peerHoldsRest = true;
+        invalidated = false;
     }
 
     private void replaceUncopied(ClusterBitmap next) {
@@ -229,14 +315,17 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         }
     }
 
-    /// Returns the regions that this node may have written as the primary without replicating them.
+    /// Returns the regions that this node may have written as the primary of a pair without replicating them, or in
+    /// which it may differ from another member.
     public Optional<Diverged> diverged() {
         return log == null ? Optional.empty() : log.diverged();
     }
 
     /// Adds the diverged regions from a former primary's reply, so that the resync overwrites them.
     public void addDiverged(Message.Reply reply) throws BlockException {
-        if (!(reply instanceof Message.Known known) || known.diverged().isEmpty()) {
+        if (hasMembers
+                || !(reply instanceof Message.Known known)
+                || known.diverged().isEmpty()) {
             return;
         }
         BitSet regions = known.diverged().get().regions();
@@ -367,6 +456,9 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
 
     /// Returns the number of bytes that may be out of sync.
     public long bytes() {
+        if (hasMembers) {
+            return lastSyncedGeneration().isEmpty() ? diskBytes : Math.min(diskBytes, markedBytes());
+        }
         return bytes(all(), diskBytes);
     }
 

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
+import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.InlineWaits;
 import dev.lockstep.block.Pending;
@@ -13,48 +14,46 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.Side;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.primary.AckPolicy.Policy;
-import dev.lockstep.colo.primary.PairListener.Failure;
-import dev.lockstep.colo.primary.PairListener.Operation;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// A local disk and its replica on a peer, as one device. Thread-safe.
+/// A local disk and its replicas on any number of peers, as one device. Thread-safe.
 ///
-/// **Acknowledgement.** Reads come from the local disk. A write, zero, discard or flush is acknowledged
-/// when both disks have completed it. The local disk alone suffices under [Acknowledgement#LOCAL_ONLY],
-/// which the runtime sets only after storing that the peer is outdated. A local failure is thrown to
-/// the caller. A failure of the peer is reported to the runtime, and the request waits for its
-/// decision.
+/// **Acknowledgement.** Reads come from the local disk. A write, zero, discard or flush goes to all disks at once, and
+/// is acknowledged when they have finished it and the [Acknowledgement] is met. A local failure is thrown to the
+/// caller. A failure of a peer is reported to the runtime, and the request waits for its decision. A waiting request
+/// is sent to each required peer that is attached later.
 ///
-/// **Order.** A write locks its range until it may be acknowledged. Overlapping writes therefore reach
-/// both disks in the same order, and a read never returns data that a failover could take back. Reads
-/// and the steps of a resync share the lock.
+/// **Order.** A write takes two locks on its range. It holds the first until it may be acknowledged, and reads share
+/// that lock. Overlapping writes therefore reach all disks in the same order, and a read never returns data that a
+/// failover could take back. It holds the second, [OutOfSyncTracker#ranges], only until the disks have finished it. The
+/// steps of a resync share that lock, so they do not wait for a held request.
 ///
 /// **Discard** is a zero request that may unmap, because devices differ in what a discard leaves.
 ///
-/// **Attaching.** A request checks for a peer once, under its range lock. A copy made under that lock
-/// after [#attach] therefore misses nothing.
+/// **Attaching.** A request reads the list of peers under both locks. A copy made under the second lock after
+/// [#attach] therefore misses nothing.
 ///
 /// @hidden
 public final class PairDevice implements BlockDevice, Abortable {
     /// The longest write that an event loop awaits itself.
     private static final int INLINE_BYTES_MAX = 16 << 10;
 
+    final LocalCopy localCopy;
+
     private final Gate local;
     private final PairListener listener;
-    private final RangeLock ranges;
+    private final RangeLock unacknowledged = new RangeLock();
+    private final RangeLock inFlight;
     private final OutOfSyncTracker outOfSync;
     private final InlineWaits waits = new InlineWaits();
     private final AckPolicy ackPolicy = new AckPolicy();
-
-    /// The throttle of the latest resync, which takes note of the guest's requests.
-    volatile ResyncThrottle throttle = new ResyncThrottle();
 
     /// Slows the guest before a switchover.
     final WriteThrottle writeThrottle = new WriteThrottle();
@@ -62,12 +61,13 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Whether the local disk has failed. Its tests drain its gate, at which an event loop must not wait.
     volatile boolean diskFailed;
 
-    /// Creates a pair without a peer, which acknowledges requests from the local disk alone.
-    public PairDevice(Gate local, OutOfSyncTracker outOfSync, PairListener listener) {
-        this.local = local;
+    /// Creates a device without a peer, which acknowledges requests from the local disk alone.
+    PairDevice(LocalDisk disk, PairListener listener) {
+        this.local = disk.gate();
         this.listener = listener;
-        this.outOfSync = outOfSync;
-        this.ranges = outOfSync.ranges;
+        this.outOfSync = disk.outOfSync();
+        this.inFlight = outOfSync.ranges;
+        this.localCopy = new LocalCopy(disk, this::peersInSync, listener);
     }
 
     @Override
@@ -98,17 +98,23 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        throttle.noteGuestRequest();
-        try (var _ = ranges.shared(offset, target.remaining())) {
-            local.read(offset, target);
+        noteGuestRequest();
+        try (var _ = unacknowledged.shared(offset, target.remaining())) {
+            localCopy.read(offset, target);
         }
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        throttle.noteGuestRequest();
-        try (var range = ranges.tryShared(offset, target.remaining())) {
+        noteGuestRequest();
+        try (var range = unacknowledged.tryShared(offset, target.remaining())) {
             return range != null && local.readNow(offset, target);
+        }
+    }
+
+    private void noteGuestRequest() {
+        for (AttachedPeer peer : peers()) {
+            peer.throttle.noteGuestRequest();
         }
     }
 
@@ -119,51 +125,47 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        throttle.noteGuestRequest();
+        noteGuestRequest();
         ackPolicy.awaitNoHold();
         int length = source.remaining();
+        ReplicatedRequest request = writeRequest(offset, source.duplicate(), flags);
         waits.begins();
-        try (var _ = ranges.exclusive(offset, length)) {
-            outOfSync.begin(offset, length);
-            ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica())
-                    .runTogether(
-                            peer -> peer.startWrite(offset, source.duplicate(), flags),
-                            () -> writeLocal(offset, source, flags));
-            finishWrite(attempt, offset, length);
+        try (var _ = unacknowledged.exclusive(offset, length)) {
+            try (var _ = inFlight.exclusive(offset, length)) {
+                outOfSync.begin(offset, length);
+                track(request.runTogether(peers(), () -> writeLocal(offset, source, flags)), offset, length);
+            }
+            acknowledge(request);
         } finally {
             waits.ends();
         }
         writeThrottle.pause();
     }
 
+    private static ReplicatedRequest writeRequest(long offset, ByteBuffer data, Set<WriteFlag> flags) {
+        return new ReplicatedRequest(
+                Operation.WRITE, offset, data.remaining(), peer -> peer.startWrite(offset, data.duplicate(), flags));
+    }
+
     /// Succeeds if there is no peer, or if a small write is the only request in flight.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        throttle.noteGuestRequest();
-        if (writeThrottle.isActive() || diskFailed) {
+        noteGuestRequest();
+        Policy now = ackPolicy.policy();
+        if (writeThrottle.isActive() || diskFailed || !now.isSteady()) {
             return false;
         }
-        Policy now = ackPolicy.policy();
-        if (now.replica() != null && !now.needed().sessions().isEmpty()) {
-            if (writeInline(now.replica(), offset, source) && ackPolicy.policy().equals(now)) {
+        if (!now.peers().isEmpty()) {
+            if (writeInline(now, offset, source) && ackPolicy.policy().equals(now)) {
                 source.position(source.limit());
                 return true;
             }
             waits.handsOver();
             return false;
         }
-        if (now.replica() != null || !now.needed().isLocalOnly()) {
-            return false;
-        }
         int length = source.remaining();
-        RangeLock.Hold range = ranges.tryExclusive(offset, length);
-        if (range == null) {
-            return false;
-        }
-        try (range) {
-            if (!ackPolicy.policy().equals(now)
-                    || !outOfSync.beginNow(offset, length)
-                    || !local.writeNow(offset, source)) {
+        try (Holds holds = tryBegin(now, offset, length)) {
+            if (holds == null || !local.writeNow(offset, source)) {
                 return false;
             }
             outOfSync.add(offset, length);
@@ -171,46 +173,81 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Writes to both disks from an event loop. If one is slow or fails, returns false so that [#write]
+    /// Both locks on the range of a write.
+    private record Holds(RangeLock.Hold unacknowledged, RangeLock.Hold inFlight) implements AutoCloseable {
+        @Override
+        public void close() {
+            inFlight.close();
+            unacknowledged.close();
+        }
+    }
+
+    /// Locks and marks the range of a write. Returns null if that might block, or if the policy has changed.
+    private @Nullable Holds tryBegin(Policy now, long offset, int length) {
+        RangeLock.Hold first = unacknowledged.tryExclusive(offset, length);
+        if (first == null) {
+            return null;
+        }
+        RangeLock.Hold second = inFlight.tryExclusive(offset, length);
+        if (second == null) {
+            first.close();
+            return null;
+        }
+        Holds holds = new Holds(first, second);
+        if (ackPolicy.policy().equals(now) && outOfSync.beginNow(offset, length)) {
+            return holds;
+        }
+        holds.close();
+        return null;
+    }
+
+    /// Writes to all disks from an event loop. If one is slow or fails, returns false so that [#write]
     /// repeats the request. The range then stays locked until this attempt may be acknowledged.
-    private boolean writeInline(AttachedPeer replica, long offset, ByteBuffer source) {
+    private boolean writeInline(Policy now, long offset, ByteBuffer source) {
         int length = source.remaining();
         if (length > INLINE_BYTES_MAX
                 || Thread.currentThread().isVirtual()
                 || !waits.mayWait() // Called first, because it must notice concurrent requests.
-                || replica.gate.inFlight() > 0) {
+                || isAnyBusy(now.peers())) {
             return false;
         }
-        RangeLock.Hold range = ranges.tryExclusive(offset, length);
-        if (range == null) {
-            return false;
-        }
-        if (!outOfSync.beginNow(offset, length)) {
-            range.close();
+        Holds holds = tryBegin(now, offset, length);
+        if (holds == null) {
             return false;
         }
         // A late request outlives the caller's buffer.
         ByteBuffer copy = ByteBuffer.allocate(length).put(source.duplicate()).flip();
-        ReplicatedRequest attempt = new ReplicatedRequest(replica);
-        if (attempt.succeedsSoon(
-                peer -> peer.startWrite(offset, copy.duplicate(), WriteFlag.NONE),
+        ReplicatedRequest request = writeRequest(offset, copy, WriteFlag.NONE);
+        if (request.succeedsSoon(
+                now.peers(),
                 () -> local.writeNow(offset, source.duplicate())
                         ? Pending.DONE
                         : local.startWrite(offset, copy.duplicate(), WriteFlag.NONE))) {
             outOfSync.add(offset, length);
-            range.close();
+            holds.close();
             waits.inTime();
             return true;
         }
         waits.late();
-        Thread.startVirtualThread(() -> finishLate(attempt, range, offset, length));
+        Thread.startVirtualThread(() -> finishLate(request, holds, offset, length));
         return false;
     }
 
-    private void finishLate(ReplicatedRequest attempt, RangeLock.Hold range, long offset, int length) {
-        try (range) {
-            attempt.awaitBoth();
-            finishWrite(attempt, offset, length);
+    private static boolean isAnyBusy(List<AttachedPeer> peers) {
+        for (AttachedPeer peer : peers) {
+            if (peer.gate.inFlight() > 0) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    private void finishLate(ReplicatedRequest request, Holds holds, long offset, int length) {
+        try (holds) {
+            request.awaitAll();
+            track(request, offset, length);
+            holds.inFlight.close();
+            acknowledge(request);
         } catch (BlockException _) {
             // The client receives the outcome of the repeated request.
         }
@@ -222,18 +259,23 @@ public final class PairDevice implements BlockDevice, Abortable {
             checkFastZero(offset, length);
         }
         ackPolicy.awaitNoHold();
-        try (var _ = ranges.exclusive(offset, length)) {
-            outOfSync.begin(offset, length);
-            ReplicatedRequest.BeginOnPeer onPeer =
-                    peer -> peer.startZero(offset, length, WriteFlag.without(flags, WriteFlag.FAST));
-            ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
-            ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica());
-            if (flags.contains(WriteFlag.FAST)) {
-                attempt.runInTurn(onLocal, onPeer);
-            } else {
-                attempt.runTogether(onPeer, onLocal);
+        ReplicatedRequest request = new ReplicatedRequest(
+                Operation.WRITE,
+                offset,
+                length,
+                peer -> peer.startZero(offset, length, WriteFlag.without(flags, WriteFlag.FAST)));
+        ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
+        try (var _ = unacknowledged.exclusive(offset, length)) {
+            try (var _ = inFlight.exclusive(offset, length)) {
+                outOfSync.begin(offset, length);
+                if (flags.contains(WriteFlag.FAST)) {
+                    request.runInTurn(peers(), onLocal);
+                } else {
+                    request.runTogether(peers(), onLocal);
+                }
+                track(request, offset, length);
             }
-            finishWrite(attempt, offset, length);
+            acknowledge(request);
         }
     }
 
@@ -245,100 +287,93 @@ public final class PairDevice implements BlockDevice, Abortable {
     @Override
     public void flush() throws BlockException {
         ackPolicy.awaitNoHold();
-        ReplicatedRequest attempt = flushBoth(ackPolicy.policy().replica());
-        acknowledge(attempt, Operation.FLUSH, 0, 0);
+        acknowledge(flush(peers()));
     }
 
-    /// Flushes both disks for the runtime, without waiting for a decision. A failure of the peer is
+    /// Flushes the local disk and some peers, without waiting for a decision. A failure of a peer is
     /// also reported to the listener.
-    ///
-    /// @return the failures; a missing peer is not one
-    public FlushOutcome flushNow() {
-        ReplicatedRequest attempt = flushBoth(ackPolicy.policy().replica());
-        return new FlushOutcome(attempt.localFailure, attempt.peerFailure);
+    ReplicatedRequest flush(List<AttachedPeer> peers) {
+        boolean coversPeers = !peers.isEmpty();
+        for (AttachedPeer peer : peers) {
+            coversPeers &= peer.hasRecentWrites;
+        }
+        ClusterBitmap covered = outOfSync.beginFlush();
+        ReplicatedRequest request = ReplicatedRequest.flush().runTogether(peers, local::flush);
+        outOfSync.endFlush(covered, coversPeers && request.succeeded());
+        return request.loseFailedPeers(listener);
     }
 
-    /// Flushes the peer's disk alone. A failure is reported to the listener.
+    /// Flushes the peers' disks alone. A failure is reported to the listener.
     public void flushPeer() {
-        ReplicatedRequest attempt = new ReplicatedRequest(ackPolicy.policy().replica());
-        reportPeer(attempt.runTogether(Gate::startFlush, () -> {}), Operation.FLUSH, 0, 0);
+        ReplicatedRequest.flush().runOn(peers()).loseFailedPeers(listener);
     }
 
     /// Flushes the local disk and one peer for the runtime, and throws the failure of either.
-    void flushWith(AttachedPeer replica) throws BlockException {
-        ReplicatedRequest attempt = flushBoth(replica);
-        BlockException failure = attempt.peerFailure == null ? attempt.localFailure : attempt.peerFailure;
+    void flushWith(AttachedPeer peer) throws BlockException {
+        ReplicatedRequest request = flush(List.of(peer));
+        BlockException failure = request.peerFailure == null ? request.localFailure : request.peerFailure;
         if (failure != null) {
             throw failure;
         }
     }
 
-    /// Clears the marks of the write-intent bitmap in the regions that have not been written since the previous call.
-    /// Flushes both disks first if the guest has not.
+    /// Clears the marks of a pair's write-intent bitmap in the regions that have not been written since the previous
+    /// call. Flushes both disks first if the guest has not.
     void clearIdleMarks() throws BlockException {
         BitSet idle = outOfSync.idleRegions();
-        AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica != null && replica.inSync && outOfSync.hasUnflushed(idle)) {
-            flushWith(replica);
+        for (AttachedPeer peer : peersInSync()) {
+            if (outOfSync.hasUnflushed(idle)) {
+                flushWith(peer);
+            }
         }
         outOfSync.clearMarks(idle);
     }
 
-    /// The result of a flush: for each disk, its failure or null.
-    public record FlushOutcome(
-            @Nullable BlockException localFailure, @Nullable BlockException peerFailure) {}
-
-    /// Does nothing: the caller owns both disks.
+    /// Does nothing: the caller owns the disks.
     @Override
     public void close() {}
 
-    /// Replicates all further writes to `peer`, which may be larger than the local disk.
-    ///
-    /// @param inSync whether the peer is in sync already; otherwise call [#peerInSync] after the resync
-    AttachedPeer attach(Gate peer, boolean inSync) {
-        if (peer.size() < size()) {
-            throw new IllegalArgumentException(
-                    "%s has %d bytes, %s has %d".formatted(description(), size(), peer.description(), peer.size()));
+    /// Replicates all further writes to a peer, whose disk may be larger than the local one.
+    void attach(AttachedPeer peer) {
+        if (peer.gate.size() < size()) {
+            throw new IllegalArgumentException("%s has %d bytes, %s has %d"
+                    .formatted(description(), size(), peer.gate.description(), peer.gate.size()));
         }
-        AttachedPeer replica = new AttachedPeer(peer);
-        ackPolicy.peer(replica);
-        if (inSync) {
-            peerInSync();
-        }
-        return replica;
+        ackPolicy.attach(peer);
     }
 
-    /// Records that the attached peer is in sync. Must not run concurrently with [#attach].
-    void peerInSync() {
-        AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica != null && !replica.inSync) {
+    /// Records whether an attached peer is in sync.
+    void setInSync(AttachedPeer peer, boolean inSync) {
+        if (inSync && !peer.inSync) {
             outOfSync.peerInSync();
-            replica.hasRecentWrites = true;
-            replica.inSync = true;
+            peer.hasRecentWrites = true;
         }
+        peer.inSync = inSync;
     }
 
-    /// Stops replicating. The caller drains the peer's gate before closing it.
-    public void detach() {
-        ackPolicy.peer(null);
+    /// Stops replicating to a peer. The caller drains its gate before closing it.
+    void detach(AttachedPeer peer) {
+        ackPolicy.detach(peer);
+    }
+
+    /// Returns the attached peers.
+    List<AttachedPeer> peers() {
+        return ackPolicy.policy().peers();
+    }
+
+    /// Returns the attached peers that are in sync.
+    List<AttachedPeer> peersInSync() {
+        return peers().stream().filter(peer -> peer.inSync).toList();
     }
 
     /// Sets the condition for acknowledging requests, including those that wait.
-    public void permit(Acknowledgement needed) {
+    void permit(Acknowledgement needed) {
         ackPolicy.need(needed);
     }
 
     /// Limits how long a request waits for a decision before it fails.
     public void limitHold(long nanos) {
         ackPolicy.timeoutNanos = nanos;
-    }
-
-    /// Fails the attached peer's gate, without notifying the listener.
-    public void losePeer(BlockException cause) {
-        AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica != null) {
-            replica.lose(cause);
-        }
     }
 
     /// Fails all present and future requests that wait for a decision.
@@ -352,40 +387,45 @@ public final class PairDevice implements BlockDevice, Abortable {
         return outOfSync;
     }
 
-    /// Copies the ranges in which a local write failed to the peer, since the disks may differ there.
-    /// Without a peer it does nothing: the next resync covers them.
-    ///
-    /// @throws BlockException if a local read or the peer failed; the disks still differ
-    public void reconcile() throws BlockException {
-        AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica != null) {
-            resyncIo(replica).reconcile();
-        }
+    /// Returns when the disks have finished the writes that are in flight now. They may still be held.
+    void awaitWritesInFlight() {
+        inFlight.shared(0, size()).close();
     }
 
-    /// Compares the disks from an offset on, for about a second.
+    /// Copies the ranges in which a local write failed to the peers, since the disks may differ there. Without a peer
+    /// it does nothing: the next resync covers them. A failure of a peer is reported to the listener.
     ///
-    /// @param repair whether to copy differing ranges to the peer
-    public Side.Verified verify(long offset, boolean repair) throws BlockException {
-        AttachedPeer replica = ackPolicy.policy().replica();
-        if (replica == null || !replica.inSync || offset < 0) {
-            throw new BlockException(Kind.INVALID, "cannot compare the disks: this needs a running pair");
+    /// @throws BlockException if a local read failed; the disks still differ
+    void reconcile() throws BlockException {
+        List<AttachedPeer> peers = peers();
+        if (peers.isEmpty()) {
+            return;
         }
-        return new Verification(resyncIo(replica), repair).run(offset, size());
+        // Inline writes that timed out finish in the background, outside the guest's gate.
+        awaitWritesInFlight();
+        ClusterBitmap differing = outOfSync.differing;
+        for (long cluster = differing.nextSet(0);
+                cluster < differing.size();
+                cluster = differing.nextSet(cluster + 1)) {
+            long offset = cluster * OutOfSyncTracker.CLUSTER_BYTES;
+            int length = (int) Math.min(OutOfSyncTracker.CLUSTER_BYTES, size() - offset);
+            ByteBuffer buffer = CopyBuffers.take().limit(length);
+            try (var _ = inFlight.shared(offset, length)) {
+                local.read(offset, buffer.duplicate());
+                ReplicatedRequest request = writeRequest(offset, buffer, WriteFlag.NONE);
+                track(request.runOn(peers), offset, length);
+                if (request.succeeded()) {
+                    differing.clear(cluster);
+                }
+            } finally {
+                CopyBuffers.giveBack(buffer);
+            }
+        }
     }
 
     /// Returns the access to the local disk and a peer that resync and verification use.
-    ResyncIo resyncIo(AttachedPeer replica) {
-        return new ResyncIo(local, outOfSync, replica, listener);
-    }
-
-    private ReplicatedRequest flushBoth(@Nullable AttachedPeer replica) {
-        boolean coversPeer = replica != null && replica.hasRecentWrites;
-        ClusterBitmap covered = outOfSync.beginFlush();
-        ReplicatedRequest attempt = new ReplicatedRequest(replica).runTogether(Gate::startFlush, local::flush);
-        outOfSync.endFlush(covered, coversPeer && attempt.onBoth());
-        reportPeer(attempt, Operation.FLUSH, 0, 0);
-        return attempt;
+    ResyncIo resyncIo(AttachedPeer peer) {
+        return new ResyncIo(localCopy, outOfSync, peer, listener);
     }
 
     private void writeLocal(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
@@ -396,46 +436,35 @@ public final class PairDevice implements BlockDevice, Abortable {
     }
 
     private void checkFastZero(long offset, long length) throws BlockException {
-        AttachedPeer replica = ackPolicy.policy().replica();
         boolean fast = local.capabilities().zero() == Support.NATIVE
-                && (replica == null || replica.gate.capabilities().zero() == Support.NATIVE);
+                && peers().stream().allMatch(peer -> peer.gate.capabilities().zero() == Support.NATIVE);
         if (!fast) {
             throw BlockException.at(
-                    Kind.UNSUPPORTED, this, "zero", offset, length, "one of the two disks cannot zero quickly");
+                    Kind.UNSUPPORTED, this, "zero", offset, length, "one of the disks cannot zero quickly");
         }
     }
 
-    /// Tracks a finished request as out of sync until the next flush, and returns when it may be acknowledged. A peer
-    /// that failed it is failed first, so that no flush can succeed there and clear the range.
-    private void finishWrite(ReplicatedRequest attempt, long offset, long length) throws BlockException {
-        reportPeer(attempt, Operation.WRITE, offset, length);
-        if (!attempt.refused()) {
+    /// Tracks a finished write as out of sync until the next flush. A peer that failed it is failed first, so that no
+    /// flush can succeed there and clear the range.
+    private void track(ReplicatedRequest request, long offset, long length) {
+        request.loseFailedPeers(listener);
+        if (!request.refused()) {
             outOfSync.add(offset, length);
-            if (attempt.localFailure != null && attempt.replica != null) {
+            if (request.localFailure != null && request.hasPeers()) {
                 OutOfSyncTracker.add(outOfSync.differing, offset, length);
             }
         }
-        acknowledge(attempt, Operation.WRITE, offset, length);
     }
 
     /// Throws a local failure, or waits until the request may be acknowledged.
-    private void acknowledge(ReplicatedRequest attempt, Operation operation, long offset, long length)
-            throws BlockException {
-        BlockException local = attempt.localFailure;
-        if (local != null) {
-            if (!attempt.refused()) {
-                listener.localFailed(new Failure(operation, offset, length, local));
+    private void acknowledge(ReplicatedRequest request) throws BlockException {
+        BlockException failure = request.localFailure;
+        if (failure != null) {
+            if (!request.refused()) {
+                listener.localFailed(request.failure(failure));
             }
-            throw local;
+            throw failure;
         }
-        if (!attempt.onPeer()) {
-            ackPolicy.awaitAcknowledgement(attempt.replica);
-        }
-    }
-
-    private void reportPeer(ReplicatedRequest attempt, Operation operation, long offset, long length) {
-        if (attempt.replica != null && attempt.peerFailure != null) {
-            attempt.replica.lose(new Failure(operation, offset, length, attempt.peerFailure), listener);
-        }
+        ackPolicy.awaitAcknowledgement(request, listener);
     }
 }

@@ -88,6 +88,11 @@ final class PairIntentLog implements AutoCloseable {
         return idle;
     }
 
+    /// Returns whether a region has not been written since the previous call for it.
+    boolean isIdle(long region) {
+        return log.isIdle(region);
+    }
+
     /// Adds every cluster of a marked region.
     void addTo(ClusterBitmap outOfSync) {
         log.addMarkedTo(outOfSync, OutOfSyncTracker.CLUSTER_BYTES);

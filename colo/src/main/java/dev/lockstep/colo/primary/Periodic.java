@@ -4,6 +4,7 @@ import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 
 /// Repeats a blocking task on a virtual thread, with a pause before each run. The task is never interrupted.
 final class Periodic {
@@ -11,13 +12,22 @@ final class Periodic {
     private final Semaphore stopped = new Semaphore(0);
 
     Periodic(String name, Duration pause, Runnable task) {
-        Thread.ofVirtual().name(name).start(() -> repeat(pause, task));
+        this(name, pause, () -> {
+            task.run();
+            return pause;
+        });
     }
 
-    private void repeat(Duration pause, Runnable task) {
+    /// @param task returns the pause before its next run
+    Periodic(String name, Duration first, Supplier<Duration> task) {
+        Thread.ofVirtual().name(name).start(() -> repeat(first, task));
+    }
+
+    private void repeat(Duration first, Supplier<Duration> task) {
         try {
+            Duration pause = first;
             while (!stopping.await(pause.toNanos(), TimeUnit.NANOSECONDS)) {
-                task.run();
+                pause = task.get();
             }
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();

@@ -1,8 +1,9 @@
 package dev.lockstep.colo.primary;
 
+import static dev.lockstep.colo.primary.PeerSessions.reason;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.PairNodes;
@@ -14,103 +15,102 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
-import dev.lockstep.colo.machine.State;
-import dev.lockstep.nbd.client.RemoteDevice;
-import dev.lockstep.nbd.client.RemoteOptions;
 import java.time.Duration;
-import java.util.Objects;
+import java.util.BitSet;
+import java.util.List;
+import java.util.NoSuchElementException;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import java.util.function.LongSupplier;
-import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Carries out a primary's actions on its [PairDevice] and on the guest's gate.
 ///
-/// The actor calls [#installed] and [#carryOut]. Long actions run on virtual threads and end in events. An
-/// event about the remote child is posted only while that child is attached, under the lock that detaches
-/// it, so a session that has ended reports nothing.
+/// The actor calls [#installed] and [#carryOut]. Long actions run on virtual threads and end in events.
 ///
 /// @hidden
-public final class PrimaryExecutor implements PairListener, AutoCloseable {
+public final class PrimaryExecutor implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(5);
     private static final long WARN_INTERVAL_NANOS = 1_000_000_000L;
 
     /// The settings of a primary's data path.
     ///
     /// @param ioTimeout how long a request may stay unanswered before the peer counts as lost
-    /// @param clearInterval a region of the write-intent bitmap is cleared after one to two such intervals without
-    ///     a write. The next write to it then costs a sync
-    /// @param resyncRate supplies the limit of a resync in bytes per second; 0 for none
-    public record Settings(Duration ioTimeout, Duration clearInterval, LongSupplier resyncRate) {}
+    /// @param clearInterval a region of the write-intent bitmap is cleared after about one to two such intervals
+    ///     without a write. The next write to it then costs a sync. Members sweep twice in an interval
+    /// @param resyncRate supplies the limit of all resyncs together in bytes per second; 0 for none
+    /// @param verifyEvery the pause between background verifications; null for none
+    public record Settings(
+            Duration ioTimeout,
+            Duration clearInterval,
+            LongSupplier resyncRate,
+            @Nullable Duration verifyEvery) {}
 
     private final PairNodes nodes;
     private final GuestGate guest;
-    private final Supplier<Peer> peer;
-    private final Settings settings;
     private final Consumer<Event> post;
     private final Consumer<QuorumEvent> reports;
     private final PairDevice pair;
+    private final PeerSessions sessions;
+    private final Verifier verifier;
     private final Periodic clearing;
     private final Pauses pauses = new Pauses();
     private final AtomicLong warnedNanos = new AtomicLong(System.nanoTime() - WARN_INTERVAL_NANOS);
 
-    /// Guards: wanted, attached, copy.
-    private final ReentrantLock lock = new ReentrantLock();
-
-    /// The session whose remote child is attached or is to be.
-    private @Nullable Nonce wanted;
-
-    private @Nullable Attachment attached;
-    private @Nullable ResyncTask copy;
-
     private volatile Mode mode = Mode.CHECKPOINT;
-
-    /// The remote child of one session.
-    private record Attachment(Nonce session, AttachedPeer replica) {
-        Gate gate() {
-            return replica.gate;
-        }
-    }
 
     /// Creates the executor of a primary that has no session yet.
     ///
-    /// @param local the disk, from which reads are served
     /// @param guest the gate above the pair device, which only the state machine shuts
-    /// @param peer supplies the secondary's addresses when a session begins
+    /// @param peers returns a member's addresses when a session begins
     /// @param reports receives failures from any thread, and must not block
     public PrimaryExecutor(
             PairNodes nodes,
-            Gate local,
-            OutOfSyncTracker outOfSync,
+            LocalDisk disk,
             GuestGate guest,
-            Supplier<Peer> peer,
+            Function<String, Peer> peers,
             Settings settings,
             Consumer<Event> post,
             Consumer<QuorumEvent> reports) {
         this.nodes = nodes;
         this.guest = guest;
-        this.peer = peer;
-        this.settings = settings;
         this.post = post;
         this.reports = reports;
-        this.pair = new PairDevice(local, outOfSync, this);
-        this.clearing = new Periodic("colo-clear-marks", settings.clearInterval(), this::clearIdleMarks);
+        pair = new PairDevice(disk, new Failures());
+        sessions = new PeerSessions(pair, nodes, peers, settings, post);
+        verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), reports);
+        clearing = new Periodic("colo-clear-marks", clearPause(settings), () -> {
+            clearIdleMarks();
+            return clearPause(settings);
+        });
     }
 
-    /// The other modes clear marks at checkpoints, because `--keep-diverged` must find the writes that a failover
-    /// to the checkpoint drops.
+    private Duration clearPause(Settings settings) {
+        return settings.clearInterval().dividedBy(hasMembers() ? 2 : 1);
+    }
+
+    private boolean hasMembers() {
+        return pair.outOfSync().hasMembers();
+    }
+
+    /// With members the state machine clears marks by sweeps. The modes other than `sync` clear them at checkpoints,
+    /// because `--keep-diverged` must find the writes that a failover to the checkpoint drops.
     private void clearIdleMarks() {
         try {
-            if (mode == Mode.SYNC) {
+            if (hasMembers()) {
+                if (pair.outOfSync().markedBytes() > 0) {
+                    post.accept(new Event.Marked());
+                }
+            } else if (mode == Mode.SYNC) {
                 pair.clearIdleMarks();
             }
         } catch (BlockException e) {
@@ -124,26 +124,29 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         return pair;
     }
 
-    /// Returns the progress of the resync, if one is running.
+    /// Returns the progress of all running resyncs together, if there is one.
     public Optional<Status.SyncProgress> progress() {
-        lock.lock();
-        try {
-            return Optional.ofNullable(copy).map(ResyncTask::progress);
-        } finally {
-            lock.unlock();
-        }
+        return sessions.progress();
     }
 
-    /// Applies the present [Settings#resyncRate] to the resync, if one is running.
+    /// Returns the progress of a session's resync, if one is running.
+    public Optional<Status.SyncProgress> progress(Nonce session) {
+        return sessions.progress(session);
+    }
+
+    /// Applies the present [Settings#resyncRate] to the resyncs that are running.
     public void applyResyncRate() {
-        lock.lock();
-        try {
-            if (copy != null) {
-                copy.limitRate(settings.resyncRate().getAsLong());
-            }
-        } finally {
-            lock.unlock();
-        }
+        sessions.applyResyncRate();
+    }
+
+    /// Compares the in-sync copies from an offset on, for about a second. See [Side#verify].
+    public Side.Verified verify(long offset, boolean repair) throws BlockException {
+        return verifier.verify(offset, repair);
+    }
+
+    /// Returns the result of this primary's last verification of the whole disk, requested or in the background.
+    public Optional<VerifyResult> lastVerification() {
+        return verifier.last();
     }
 
     /// Returns how long the last checkpoint held the guest.
@@ -151,13 +154,10 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         return pauses.last();
     }
 
-    /// Flushes both disks while it slows the guest, until little is left for the flush of a drain. The guest stays
+    /// Flushes all disks while it slows the guest, until little is left for the flush of a drain. The guest stays
     /// slowed until it is drained, or until [#unthrottle]. Failures are left to the state machine's own flush.
     public void flushAhead() {
-        pair.writeThrottle.converge(() -> {
-            PairDevice.FlushOutcome outcome = pair.flushNow();
-            return outcome.localFailure() == null && outcome.peerFailure() == null;
-        });
+        pair.writeThrottle.converge(() -> pair.flush(pair.peers()).succeeded());
     }
 
     /// Ends the slowing of the guest that [#flushAhead] began.
@@ -170,26 +170,33 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         pair.permit(Acknowledgement.of(node));
         mode = node.mode();
         pair.diskFailed = node.diskState() == DiskState.FAILED;
-        if (node.state() == State.RUNNING) {
-            pair.peerInSync();
+        verifier.setVoter(
+                node.membership().filter(it -> it.members().size() > 2).map(Membership::primary));
+        for (AttachedPeer peer : pair.peers()) {
+            sessions.rename(peer, node.sessions().getOrDefault(peer.session, peer.member));
+            pair.setInSync(peer, node.isInSync(peer.session));
         }
     }
 
     /// Carries out an action, and returns false if it is not a primary's.
     public boolean carryOut(Action action) {
         switch (action) {
-            case Action.Flush(long ticket) -> inBackground(ticket, () -> endFlush(ticket, pair.flushNow()));
+            case Action.Flush(long ticket) -> inBackground(ticket, () -> flushAttached(ticket));
+            case Action.FlushMembers(long ticket, Set<Nonce> members) ->
+                inBackground(ticket, () -> flushMembers(ticket, members));
+            case Action.SweepMarks(long ticket) -> inBackground(ticket, () -> sweep(ticket));
             case Action.Drain drain -> inBackground(drain.ticket(), () -> drain(drain.ticket()));
-            case Action.Attach(long ticket, String _, Nonce session) -> {
-                want(session);
-                inBackground(ticket, () -> attach(ticket, session));
+            case Action.Attach(long ticket, String member, Nonce session) -> {
+                sessions.expect(session, member);
+                inBackground(ticket, () -> attach(ticket, member, session));
             }
             case Action.CopyBack(long ticket) -> inBackground(ticket, () -> copyBack(ticket));
             case Action.ShutGuest() -> shutGuest();
             case Action.OpenGuest() -> openGuest();
-            case Action.FailRemote(var _, String reason) -> losePeer(reason).ifPresent(this::release);
+            case Action.FailRemote(Optional<Nonce> session, String reason) -> sessions.end(session, reason);
             case Action.InvalidatePeer() -> pair.outOfSync().invalidate();
-            case Action.StartCopy _ -> startCopy();
+            case Action.StartCopy(Nonce session, Optional<BitSet> peerRegions) ->
+                sessions.startResync(session, peerRegions);
             default -> {
                 return false;
             }
@@ -197,46 +204,42 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         return true;
     }
 
-    @Override
-    public void peerFailed(Gate gate, Failure failure) {
-        reports.accept(failure.of(PairNodes.REMOTE));
-        lock.lock();
-        try {
-            if (attached != null && attached.gate() == gate) {
-                post.accept(new Event.RemoteFailed(reason(failure.cause())));
+    /// Passes the device's failures on to the monitor and the state machine.
+    private final class Failures implements PairListener {
+        @Override
+        public void peerFailed(AttachedPeer peer, Failure failure) {
+            reports.accept(failure.of(PairNodes.remoteName(peer.member)));
+            sessions.lost(peer.session, failure.cause());
+        }
+
+        @Override
+        public void localFailed(Failure failure) {
+            boolean answered = failure.operation() == QuorumEvent.Operation.READ;
+            long now = System.nanoTime();
+            long before = warnedNanos.get();
+            // At most once a second, because a guest retries thousands of times.
+            if (now - before >= WARN_INTERVAL_NANOS && warnedNanos.compareAndSet(before, now)) {
+                LOG.warn(
+                        answered
+                                ? "the local disk failed a read; rewriting the range from another member: {}"
+                                : "the local disk failed a request of the guest: {}",
+                        reason(failure.cause()));
             }
-        } finally {
-            lock.unlock();
+            reports.accept(failure.of(PairNodes.LOCAL));
+            if (!answered) {
+                reports.accept(new QuorumEvent.Failure(nodes.pair(), failure.offset(), failure.length()));
+            }
         }
     }
 
-    @Override
-    public void localFailed(Failure failure) {
-        long now = System.nanoTime();
-        long before = warnedNanos.get();
-        // At most once a second, because a guest retries thousands of times.
-        if (now - before >= WARN_INTERVAL_NANOS && warnedNanos.compareAndSet(before, now)) {
-            LOG.warn("the local disk failed a request of the guest: {}", reason(failure.cause()));
-        }
-        reports.accept(failure.of(PairNodes.LOCAL));
-        reports.accept(new QuorumEvent.Failure(nodes.pair(), failure.offset(), failure.length()));
-    }
-
-    /// Fails the requests that wait for a decision, and detaches the remote child.
+    /// Fails the requests that wait for a decision, and detaches the peers.
     @Override
     public void close() {
         String reason = "this node is no longer the primary";
         clearing.stop();
+        verifier.stop();
         pair.abort(new BlockException(Kind.GONE, reason));
-        losePeer(reason).ifPresent(remote -> {
-            nodes.unlink(remote);
-            nodes.detach(remote);
-        });
-    }
-
-    private void release(Gate remote) {
-        nodes.unlink(remote);
-        Thread.ofVirtual().name("colo-release").start(() -> nodes.detach(remote));
+        sessions.close(reason);
     }
 
     private interface Work {
@@ -264,140 +267,59 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         }
         pauses.quiet();
         pair.reconcile();
-        PairDevice.FlushOutcome outcome = pair.flushNow();
+        ReplicatedRequest flush = pair.flush(pair.peers());
         pauses.flushed();
-        endFlush(ticket, outcome);
+        endFlush(ticket, flush, !hasMembers());
+    }
+
+    private void flushAttached(long ticket) {
+        endFlush(ticket, pair.flush(pair.peers()), !hasMembers());
+    }
+
+    private void flushMembers(long ticket, Set<Nonce> members) {
+        pair.awaitWritesInFlight();
+        List<AttachedPeer> peers = pair.peers().stream()
+                .filter(peer -> members.contains(peer.session))
+                .toList();
+        if (peers.size() < members.size()) {
+            post.accept(new Event.Failed(ticket, FailureSource.REMOTE, "the session of a member has ended"));
+        } else {
+            endFlush(ticket, pair.flush(peers), true);
+        }
+    }
+
+    private void sweep(long ticket) throws BlockException {
+        pair.outOfSync().sweep();
+        post.accept(new Event.Done(ticket));
     }
 
     private void copyBack(long ticket) throws BlockException {
-        Attachment source;
-        lock.lock();
-        try {
-            source = attached;
-        } finally {
-            lock.unlock();
-        }
-        // Without an attachment the session has ended, and nothing waits for the ticket.
-        if (source != null) {
+        // Without a peer the session has ended, and nothing waits for the ticket.
+        for (AttachedPeer source : pair.peers()) {
             LOG.info(
                     "this disk may lack acknowledged writes after a crash; copying up to {} bytes back from the secondary",
                     pair.outOfSync().bytes());
-            pair.resyncIo(source.replica()).copyBack();
-            endFlush(ticket, pair.flushNow());
+            pair.resyncIo(source).copyBack();
+            flushAttached(ticket);
         }
     }
 
-    private void endFlush(long ticket, PairDevice.FlushOutcome outcome) {
-        if (outcome.peerFailure() != null) {
-            post.accept(new Event.Failed(ticket, FailureSource.REMOTE, reason(outcome.peerFailure())));
-        } else if (outcome.localFailure() != null) {
-            post.accept(new Event.Failed(ticket, FailureSource.LOCAL, reason(outcome.localFailure())));
+    /// @param needsPeers whether the failure of a peer fails the action. It is reported as such in any case
+    private void endFlush(long ticket, ReplicatedRequest flush, boolean needsPeers) {
+        if (needsPeers && flush.peerFailure != null) {
+            post.accept(new Event.Failed(ticket, FailureSource.REMOTE, reason(flush.peerFailure)));
+        } else if (flush.localFailure != null) {
+            post.accept(new Event.Failed(ticket, FailureSource.LOCAL, reason(flush.localFailure)));
         } else {
             post.accept(new Event.Done(ticket));
         }
     }
 
-    private void want(Nonce session) {
-        lock.lock();
+    private void attach(long ticket, String member, Nonce session) {
         try {
-            wanted = session;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private void attach(long ticket, Nonce session) {
-        try {
-            RemoteOptions options =
-                    peer.get().options(session.toString()).withDeadlines(CONNECT_TIMEOUT, settings.ioTimeout());
-            attach(session, RemoteDevice.open(options, cause -> connectionLost(session, cause)));
-            endFlush(ticket, pair.flushNow());
-        } catch (BlockException e) {
+            endFlush(ticket, pair.flush(List.of(sessions.attach(session, member))), true);
+        } catch (BlockException | NoSuchElementException e) {
             post.accept(new Event.Failed(ticket, FailureSource.REMOTE, reason(e)));
-        }
-    }
-
-    private void attach(Nonce session, RemoteDevice device) throws BlockException {
-        lock.lock();
-        try {
-            if (session.equals(wanted) && device.failure() == null && device.size() >= pair.size()) {
-                attached = new Attachment(session, pair.attach(nodes.attach(device), false));
-                return;
-            }
-        } finally {
-            lock.unlock();
-        }
-        device.close();
-        throw new BlockException(
-                Kind.GONE,
-                device.size() >= pair.size()
-                        ? "the session ended before the secondary's disk was attached"
-                        : "%s has %d bytes, and this disk has %d"
-                                .formatted(device.description(), device.size(), pair.size()));
-    }
-
-    private void connectionLost(Nonce session, BlockException cause) {
-        lock.lock();
-        try {
-            if (attached != null && attached.session().equals(session)) {
-                pair.losePeer(cause);
-                post.accept(new Event.RemoteFailed(reason(cause)));
-            }
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Fails the edge to the peer, and returns it if there was one.
-    private Optional<Gate> losePeer(String reason) {
-        lock.lock();
-        try {
-            wanted = null;
-            Optional<Gate> gone = Optional.ofNullable(attached).map(Attachment::gate);
-            attached = null;
-            if (copy != null) {
-                copy.cancel(reason);
-                copy = null;
-            }
-            pair.losePeer(new BlockException(Kind.GONE, reason));
-            pair.detach();
-            return gone;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private void startCopy() {
-        lock.lock();
-        try {
-            if (attached != null) {
-                ResyncTask sync = new ResyncTask(pair, attached.replica());
-                copy = sync;
-                applyResyncRate();
-                Nonce session = attached.session();
-                Thread.ofVirtual().name("colo-copy").start(() -> runCopy(sync, session));
-            }
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    private void runCopy(ResyncTask sync, Nonce session) {
-        Event end;
-        try {
-            sync.run();
-            end = new Event.Copied(session);
-        } catch (BlockException | RuntimeException | Error e) {
-            end = new Event.RemoteFailed("the resync was interrupted: " + reason(e));
-        }
-        lock.lock();
-        try {
-            if (copy == sync) {
-                copy = null;
-                post.accept(end);
-            }
-        } finally {
-            lock.unlock();
         }
     }
 
@@ -412,9 +334,5 @@ public final class PrimaryExecutor implements PairListener, AutoCloseable {
         if (guest.release()) {
             pauses.end().ifPresent(pause -> LOG.info("{}", pause));
         }
-    }
-
-    private static String reason(Throwable e) {
-        return Objects.requireNonNullElse(e.getMessage(), e.toString());
     }
 }

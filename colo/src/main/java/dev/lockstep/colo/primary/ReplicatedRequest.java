@@ -5,28 +5,59 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.InlineWaits;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import dev.lockstep.colo.machine.Nonce;
+import java.util.ArrayList;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// One request on both disks: started on the peer, run locally, then awaited on the peer. Failures are
-/// recorded, not thrown, and one does not stop the other disk's request.
+/// One request on several disks: started on every peer, run locally, then awaited on the peers. Failures are
+/// recorded, not thrown, and one does not stop the request on another disk. One thread at a time uses an instance.
 final class ReplicatedRequest {
-    /// The peer that was attached when the request began; null if there was none.
-    final @Nullable AttachedPeer replica;
+    private final Operation operation;
+    private final long offset;
+    private final long length;
+    private final BeginOnPeer onPeer;
+    private final List<Part> parts = new ArrayList<>(2);
 
     @Nullable
     BlockException localFailure;
 
+    /// The first failure of a peer.
     @Nullable
     BlockException peerFailure;
 
-    private @Nullable Pending peerPending;
     private @Nullable Pending localPending;
 
-    ReplicatedRequest(@Nullable AttachedPeer replica) {
-        this.replica = replica;
+    /// The request on one peer.
+    private static final class Part {
+        final AttachedPeer peer;
+
+        @Nullable
+        Pending pending;
+
+        @Nullable
+        BlockException failure;
+
+        Part(AttachedPeer peer) {
+            this.peer = peer;
+        }
     }
 
-    /// Begins the request on the peer.
+    /// Creates a request. A flush has no range.
+    ReplicatedRequest(Operation operation, long offset, long length, BeginOnPeer onPeer) {
+        this.operation = operation;
+        this.offset = offset;
+        this.length = length;
+        this.onPeer = onPeer;
+    }
+
+    /// Creates a flush.
+    static ReplicatedRequest flush() {
+        return new ReplicatedRequest(Operation.FLUSH, 0, 0, Gate::startFlush);
+    }
+
+    /// Begins the request on a peer. It may be called several times.
     interface BeginOnPeer {
         Pending begin(Gate peer) throws BlockException;
     }
@@ -41,38 +72,45 @@ final class ReplicatedRequest {
         Pending begin() throws BlockException;
     }
 
-    /// Runs the request on both disks concurrently, and returns when both have finished.
-    ReplicatedRequest runTogether(BeginOnPeer onPeer, OnLocal onLocal) {
-        begin(onPeer);
+    /// Runs the request on all disks concurrently, and returns when all have finished.
+    ReplicatedRequest runTogether(List<AttachedPeer> peers, OnLocal onLocal) {
+        begin(peers);
         try {
             tryLocal(onLocal);
         } finally {
-            awaitPeer();
+            awaitPeers();
         }
         return this;
     }
 
-    /// Does the request on the local disk and then on the peer, unless the local disk refused it.
-    ReplicatedRequest runInTurn(OnLocal onLocal, BeginOnPeer onPeer) {
+    /// Does the request on the local disk and then on the peers, unless the local disk refused it.
+    ReplicatedRequest runInTurn(List<AttachedPeer> peers, OnLocal onLocal) {
         tryLocal(onLocal);
-        if (!refused()) {
-            begin(onPeer);
-            awaitPeer();
-        }
+        return refused() ? this : runOn(peers);
+    }
+
+    /// Runs the request on peers that have not had it yet, and returns when they have finished.
+    ReplicatedRequest runOn(List<AttachedPeer> peers) {
+        begin(peers);
+        awaitPeers();
         return this;
     }
 
-    /// Starts the request on both disks, and waits up to 2 ms.
+    /// Starts the request on all disks, and waits up to 2 ms.
     ///
-    /// @return whether both succeeded in that time; if not, the caller must call [#awaitBoth]
-    boolean succeedsSoon(BeginOnPeer onPeer, BeginOnLocal onLocal) {
+    /// @return whether all succeeded in that time; if not, the caller must call [#awaitAll]
+    boolean succeedsSoon(List<AttachedPeer> peers, BeginOnLocal onLocal) {
         long deadline = System.nanoTime() + InlineWaits.NANOS;
-        begin(onPeer);
+        begin(peers);
         tryLocal(() -> localPending = onLocal.begin());
-        // The peer is the slower one, so the local disk seldom costs a second wake-up.
-        peerPending = unlessDone(peerPending, deadline);
+        // The peers are slower, so the local disk seldom costs another wake-up.
+        boolean done = true;
+        for (Part part : parts) {
+            part.pending = unlessDone(part.pending, deadline);
+            done &= part.pending == null;
+        }
         localPending = unlessDone(localPending, deadline);
-        return peerPending == null && localPending == null && onBoth();
+        return done && localPending == null && succeeded();
     }
 
     private static @Nullable Pending unlessDone(@Nullable Pending request, long deadline) {
@@ -82,14 +120,14 @@ final class ReplicatedRequest {
         return done ? null : request;
     }
 
-    /// Returns when both disks have finished the request that [#succeedsSoon] started.
-    void awaitBoth() {
+    /// Returns when all disks have finished the request that [#succeedsSoon] started.
+    void awaitAll() {
         try {
             if (localPending != null) {
                 tryLocal(localPending::await);
             }
         } finally {
-            awaitPeer();
+            awaitPeers();
         }
     }
 
@@ -98,14 +136,49 @@ final class ReplicatedRequest {
         return localFailure != null && localFailure.kind() == Kind.UNSUPPORTED;
     }
 
-    /// Returns whether the peer completed the request.
-    boolean onPeer() {
-        return replica != null && peerFailure == null;
+    /// Returns whether no disk has failed the request.
+    boolean succeeded() {
+        return localFailure == null && peerFailure == null;
     }
 
-    /// Returns whether both disks completed the request.
-    boolean onBoth() {
-        return onPeer() && localFailure == null;
+    /// Returns whether the request went to any peer.
+    boolean hasPeers() {
+        return !parts.isEmpty();
+    }
+
+    /// Returns whether the request went to the peer of a session.
+    boolean wasSentTo(Nonce session) {
+        return part(session) != null;
+    }
+
+    /// Returns whether the peer of a session completed the request.
+    boolean isDoneOn(Nonce session) {
+        Part part = part(session);
+        return part != null && part.failure == null;
+    }
+
+    private @Nullable Part part(Nonce session) {
+        for (Part part : parts) {
+            if (part.peer.session.equals(session)) {
+                return part;
+            }
+        }
+        return null;
+    }
+
+    /// Marks the peers that failed the request as lost.
+    ReplicatedRequest loseFailedPeers(PairListener listener) {
+        for (Part part : parts) {
+            if (part.failure != null) {
+                part.peer.lose(failure(part.failure), listener);
+            }
+        }
+        return this;
+    }
+
+    /// Describes a failure of this request.
+    PairListener.Failure failure(BlockException cause) {
+        return new PairListener.Failure(operation, offset, length, cause);
     }
 
     private void tryLocal(OnLocal onLocal) {
@@ -116,26 +189,37 @@ final class ReplicatedRequest {
         }
     }
 
-    private void begin(BeginOnPeer onPeer) {
-        if (replica == null) {
-            return;
-        }
-        try {
-            peerPending = onPeer.begin(replica.gate);
-        } catch (BlockException e) {
-            peerFailure = e;
+    private void begin(List<AttachedPeer> peers) {
+        for (AttachedPeer peer : peers) {
+            Part part = new Part(peer);
+            parts.add(part);
+            try {
+                part.pending = onPeer.begin(peer.gate);
+            } catch (BlockException e) {
+                failed(part, e);
+            }
         }
     }
 
-    /// Returns when the peer has done the request or failed.
-    private void awaitPeer() {
-        if (peerPending == null) {
-            return;
+    /// Returns when each peer has done the request or failed.
+    private void awaitPeers() {
+        for (Part part : parts) {
+            Pending pending = part.pending;
+            part.pending = null;
+            try {
+                if (pending != null) {
+                    pending.await();
+                }
+            } catch (BlockException e) {
+                failed(part, e);
+            }
         }
-        try {
-            peerPending.await();
-        } catch (BlockException e) {
-            peerFailure = e;
+    }
+
+    private void failed(Part part, BlockException cause) {
+        part.failure = cause;
+        if (peerFailure == null) {
+            peerFailure = cause;
         }
     }
 }

@@ -3,13 +3,15 @@ package dev.lockstep.colo.primary;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import dev.lockstep.colo.Side;
 import dev.lockstep.colo.primary.PairListener.Failure;
-import dev.lockstep.colo.primary.PairListener.Operation;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -19,58 +21,71 @@ final class ResyncIo {
     /// How many clusters [#copyBack] compares at a time: 1 MiB.
     private static final int COPY_BACK_CLUSTERS = 16;
 
+    private final LocalCopy localCopy;
     private final Gate local;
     private final OutOfSyncTracker outOfSync;
     private final RangeLock ranges;
     private final AttachedPeer replica;
     private final PairListener listener;
 
-    ResyncIo(Gate local, OutOfSyncTracker outOfSync, AttachedPeer replica, PairListener listener) {
-        this.local = local;
+    ResyncIo(LocalCopy localCopy, OutOfSyncTracker outOfSync, AttachedPeer replica, PairListener listener) {
+        this.localCopy = localCopy;
+        this.local = localCopy.gate;
         this.outOfSync = outOfSync;
         this.ranges = outOfSync.ranges;
         this.replica = replica;
         this.listener = listener;
     }
 
-    /// Begins a resync, and returns the clusters that it must copy.
-    ClusterBitmap begin() {
-        // Wait for the writes that began before the peer was attached. Later ones reach both disks.
-        ranges.shared(0, local.size()).close();
-        ClusterBitmap uncopied = outOfSync.beginResync();
-        replica.hasRecentWrites = true;
-        return uncopied;
+    /// Copies as many bytes as remain in the buffer from the local disk to the peer.
+    ///
+    /// @param compares whether to send only the blocks whose checksums differ, if the peer offers checksums
+    void copy(long offset, ByteBuffer buffer, boolean compares) throws BlockException {
+        ByteBuffer bytes = buffer.slice();
+        Gate checksums = compares ? replica.checksums() : null;
+        try (var _ = ranges.shared(offset, bytes.remaining())) {
+            List<Side.Range> differing;
+            if (checksums == null) {
+                localCopy.readLocked(offset, bytes.duplicate());
+                differing = List.of(new Side.Range(offset, bytes.remaining()));
+            } else {
+                differing = BlockChecksums.compare(
+                        checksums, offset, bytes, () -> localCopy.readLocked(offset, bytes.duplicate()));
+            }
+            onPeer(offset, bytes.remaining(), peer -> send(peer, offset, bytes, differing));
+        }
+        buffer.position(buffer.limit());
     }
 
-    /// See [PairDevice#reconcile].
-    void reconcile() throws BlockException {
-        // Wait for inline writes that timed out: they finish in the background, outside the guest's
-        // gate.
-        ranges.shared(0, local.size()).close();
-        ClusterBitmap differing = outOfSync.differing;
-        ByteBuffer buffer = CopyBuffers.allocate(OutOfSyncTracker.CLUSTER_BYTES);
-        for (long cluster = differing.nextSet(0);
-                cluster < differing.size();
-                cluster = differing.nextSet(cluster + 1)) {
-            long offset = cluster * OutOfSyncTracker.CLUSTER_BYTES;
-            int length = (int) Math.min(OutOfSyncTracker.CLUSTER_BYTES, local.size() - offset);
-            try (var _ = ranges.shared(offset, length)) {
-                copyHeld(offset, buffer.clear().limit(length));
-                outOfSync.add(offset, length);
-                differing.clear(cluster);
+    /// Writes parts of a buffer to the peer, all at once.
+    private static void send(Gate peer, long offset, ByteBuffer bytes, List<Side.Range> parts) throws BlockException {
+        List<Pending> started = new ArrayList<>();
+        BlockException failure = null;
+        try {
+            for (Side.Range part : parts) {
+                ByteBuffer data = bytes.slice((int) (part.offset() - offset), (int) part.length());
+                started.add(
+                        Zeroes.fill(data)
+                                ? peer.startZero(part.offset(), part.length(), WriteFlag.UNMAP)
+                                : peer.startWrite(part.offset(), data, WriteFlag.NONE));
+            }
+        } catch (BlockException e) {
+            failure = e;
+        }
+        for (Pending request : started) {
+            try {
+                request.await();
+            } catch (BlockException e) {
+                failure = e;
             }
         }
-    }
-
-    /// Copies as many bytes as remain in the buffer from the local disk to the peer.
-    void copy(long offset, ByteBuffer buffer) throws BlockException {
-        try (var _ = ranges.shared(offset, buffer.remaining())) {
-            copyHeld(offset, buffer);
+        if (failure != null) {
+            throw failure;
         }
     }
 
-    /// Copies the out-of-sync clusters that differ from the peer to the local disk. The guest is held, and the clusters
-    /// stay out of sync.
+    /// Copies the out-of-sync clusters that differ from the peer to the local disk. The guest is held, and the
+    /// clusters stay out of sync.
     void copyBack() throws BlockException {
         ClusterBitmap marked = outOfSync.all();
         ByteBuffer ours = CopyBuffers.allocate(COPY_BACK_CLUSTERS * OutOfSyncTracker.CLUSTER_BYTES);
@@ -126,37 +141,9 @@ final class ResyncIo {
         }
     }
 
-    /// Compares a range that is as long as each buffer. A read error of the peer does not detach it.
-    ///
-    /// @param repair whether to copy the range to the peer if it differs
-    boolean areEqual(long offset, ByteBuffer ours, ByteBuffer theirs, boolean repair) throws BlockException {
-        int length = ours.remaining();
-        try (var _ = ranges.shared(offset, length)) {
-            local.read(offset, ours.duplicate());
-            replica.gate.read(offset, theirs.duplicate());
-            boolean equal = ours.equals(theirs);
-            if (!equal && repair) {
-                outOfSync.begin(offset, length);
-                try {
-                    onPeer(offset, length, peer -> peer.write(offset, ours, WriteFlag.NONE));
-                } finally {
-                    // A flush that begins before the write ends does not cover it.
-                    outOfSync.add(offset, length);
-                }
-            }
-            return equal;
-        }
-    }
-
-    private void copyHeld(long offset, ByteBuffer buffer) throws BlockException {
-        ByteBuffer bytes = buffer.slice();
-        int length = bytes.remaining();
-        local.read(offset, buffer);
-        if (Zeroes.fill(bytes)) {
-            onPeer(offset, length, peer -> peer.zero(offset, length, WriteFlag.UNMAP));
-        } else {
-            onPeer(offset, length, peer -> peer.write(offset, bytes, WriteFlag.NONE));
-        }
+    /// Overwrites a range on the peer. The caller has locked and marked it.
+    void overwrite(long offset, ByteBuffer bytes) throws BlockException {
+        onPeer(offset, bytes.remaining(), peer -> peer.write(offset, bytes, WriteFlag.NONE));
     }
 
     private static boolean readsAsZeroes(Gate disk, long offset, long length) throws BlockException {

@@ -15,7 +15,9 @@ import dev.lockstep.colo.Status;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.ArrayDeque;
+import java.util.BitSet;
 import java.util.Deque;
+import java.util.Optional;
 import java.util.concurrent.atomic.LongAdder;
 
 /// Copies the out-of-sync ranges to one peer while the guest runs. In a full resync they are the whole disk.
@@ -24,8 +26,11 @@ import java.util.concurrent.atomic.LongAdder;
 /// until it is on both disks. Neither can therefore overwrite newer data. Holes are zeroed on the peer
 /// unless it has holes there too.
 ///
-/// The copy ascends. Every second both disks are flushed, and what it has passed is cleared in the tracker and in the
-/// write-intent bitmap, so that an interrupted resync resumes there.
+/// If the peer's [BlockChecksums] are open, only the blocks that differ are sent. Nothing is compared where the peer
+/// has holes.
+///
+/// The copy ascends, and every second both disks are flushed. In a pair, what it has passed is then cleared in the
+/// tracker and in the write-intent bitmap, so that an interrupted resync resumes there.
 final class ResyncTask {
     /// Large enough to saturate the link, and small enough to delay a guest's write by only 1 ms at 10
     /// Gbit/s.
@@ -44,11 +49,15 @@ final class ResyncTask {
 
     private final PairDevice pair;
     private final AttachedPeer replica;
+    private final Optional<BitSet> peerRegions;
     private final ResyncIo io;
     private final ResyncThrottle throttle = new ResyncThrottle();
     private final DeviceCopy copy;
     private final LongAdder done = new LongAdder();
     private final Deque<Extent> peerExtents = new ArrayDeque<>();
+
+    /// The clusters ahead of the steps in which the peer has data to compare.
+    private final ClusterBitmap onPeer;
 
     /// When the present rate limit began. The time left is estimated from the progress since.
     private volatile Sample rateBegan = new Sample(System.nanoTime(), 0);
@@ -65,11 +74,15 @@ final class ResyncTask {
     private long savedBytes;
 
     /// Creates a resync, which may be run once.
-    ResyncTask(PairDevice pair, AttachedPeer replica) {
+    ///
+    /// @param peerRegions the marks of a member's write-intent bitmap; empty if it has none. A pair ignores them
+    ResyncTask(PairDevice pair, AttachedPeer replica, Optional<BitSet> peerRegions) {
+        this.peerRegions = peerRegions;
+        onPeer = OutOfSyncTracker.emptySet(pair.size());
         this.pair = pair;
         this.replica = replica;
         io = pair.resyncIo(replica);
-        pair.throttle = throttle;
+        replica.throttle = throttle;
         Gate source = new Gate(new Selection(new Gate(new Steps()), this::part));
         copy = new DeviceCopy(source, new Zeroes(), pair.size(), OPTIONS);
     }
@@ -79,7 +92,10 @@ final class ResyncTask {
     /// @throws BlockException if the local disk or the peer failed, or the resync was cancelled; the peer
     ///     is then inconsistent
     void run() throws BlockException {
-        uncopied = io.begin();
+        // Writes that begin after the peer was attached reach both disks.
+        pair.awaitWritesInFlight();
+        uncopied = pair.outOfSync().beginResync(peerRegions);
+        replica.hasRecentWrites = true;
         totalBytes = OutOfSyncTracker.bytes(uncopied, pair.size());
         Periodic saving = new Periodic("colo-copy-save", SAVE_INTERVAL, this::saveOrStop);
         try {
@@ -156,15 +172,37 @@ final class ResyncTask {
     /// other byte stays zero on both.
     private Selection.Part part(Extent extent) throws BlockException {
         Selection.Part part = Selection.marked(extent, uncopied, OutOfSyncTracker.CLUSTER_BYTES);
-        if (!part.taken() || extent.kind() == Extent.Kind.DATA) {
+        if (!part.taken()) {
             return part;
         }
-        Extent onPeer = peerExtent(extent.offset());
-        long length = Math.min(part.length(), onPeer.end() - extent.offset());
-        if (onPeer.kind() != Extent.Kind.DATA) {
+        if (extent.kind() == Extent.Kind.DATA) {
+            if (replica.checksums() != null) {
+                findPeerData(extent.offset(), extent.offset() + part.length());
+            }
+            return part;
+        }
+        Extent theirs = peerExtent(extent.offset());
+        long length = Math.min(part.length(), theirs.end() - extent.offset());
+        if (theirs.kind() != Extent.Kind.DATA) {
             done.add(length);
         }
-        return new Selection.Part(length, onPeer.kind() == Extent.Kind.DATA);
+        return new Selection.Part(length, theirs.kind() == Extent.Kind.DATA);
+    }
+
+    private void findPeerData(long from, long to) throws BlockException {
+        for (long at = from; at < to; ) {
+            Extent theirs = peerExtent(at);
+            long end = Math.min(to, theirs.end());
+            if (theirs.kind() == Extent.Kind.DATA) {
+                OutOfSyncTracker.add(onPeer, at, end - at);
+            }
+            at = end;
+        }
+    }
+
+    private void copy(long offset, ByteBuffer buffer) throws BlockException {
+        long end = Math.ceilDiv(offset + buffer.remaining(), OutOfSyncTracker.CLUSTER_BYTES);
+        io.copy(offset, buffer, !onPeer.noneSet(offset / OutOfSyncTracker.CLUSTER_BYTES, end));
     }
 
     /// Returns the peer's extent that contains an offset. One query serves many scattered ranges.
@@ -190,7 +228,7 @@ final class ResyncTask {
             int length = target.remaining();
             long began = throttle.enter(length);
             try {
-                io.copy(offset, target);
+                copy(offset, target);
             } finally {
                 throttle.leave(began);
             }
@@ -231,7 +269,7 @@ final class ResyncTask {
             ByteBuffer buffer = CopyBuffers.take();
             try {
                 for (long at = from; at < to; at += buffer.limit()) {
-                    io.copy(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, to - at)));
+                    copy(at, buffer.clear().limit((int) Math.min(CopyBuffers.BYTES, to - at)));
                 }
             } finally {
                 CopyBuffers.giveBack(buffer);

@@ -16,11 +16,14 @@ import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.primary.BlockChecksums;
+import dev.lockstep.colo.primary.LocalDisk;
 import dev.lockstep.colo.primary.OutOfSyncTracker;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
@@ -56,6 +59,8 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     private final Host host;
     private final BufferSettings settings;
     private final SecondaryStack stack;
+    private final OutOfSyncTracker outOfSync;
+    private final BlockChecksums checksums;
     private final AtomicBoolean targetFailed = new AtomicBoolean();
 
     /// Whether a flush of the disk has failed, so that every later one fails until the disk is reopened. A
@@ -63,7 +68,8 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     private volatile boolean flushFailed;
 
     /// Opens the buffers. The guest is refused until [#restore] or a session gives it a checkpoint.
-    public SecondaryExecutor(Host host, Gate disk, GuestGate guest, BufferSettings settings) throws BlockException {
+    public SecondaryExecutor(Host host, LocalDisk disk, GuestGate guest, BufferSettings settings)
+            throws BlockException {
         this.host = host;
         this.settings = settings;
         BufferSource source = switch (settings.place()) {
@@ -73,7 +79,10 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
                 BufferSource.of(settings.decorator().apply(BufferStore.inDirectory(directory.path())));
             case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path));
         };
-        this.stack = new SecondaryStack(disk, guest, source, settings.limitBytes(), this);
+        this.outOfSync = disk.outOfSync();
+        // Deferred writes do not matter to the checksums: they hold what the primary has written in this session.
+        this.checksums = new BlockChecksums(disk.unreported());
+        this.stack = new SecondaryStack(disk.gate(), guest, source, settings.limitBytes(), this, outOfSync::marking);
     }
 
     /// Empties durable buffers that are not open, because the disk is about to get another size.
@@ -133,6 +142,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
             case Action.Drain(long ticket, Optional<Identity> next) -> actor.begin(ticket, () -> stack.drain(next));
             case Action.Fence(long ticket) -> fence(ticket, actor);
             case Action.OpenTarget(Nonce session, boolean saving) -> openTarget(session, saving);
+            case Action.SweepMarks(long ticket) -> actor.begin(ticket, outOfSync::sweep);
             case Action.SwapBuffers _ -> stack.swapBuffers();
             case Action.StopSaving _ -> stack.stopSaving();
             default -> {
@@ -144,7 +154,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
 
     private void openTarget(Nonce session, boolean saving) {
         targetFailed.set(false);
-        Export export = host.target().open(session, stack.openTarget(saving));
+        Export export = host.target().open(session, stack.openTarget(saving), checksums);
         host.monitor().daemon().list(targetId(), host.nodes().disk(), export);
         // Buffers report only when they become full, and these may be full already.
         Buffers place = settings.place();
@@ -154,11 +164,11 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     }
 
     private void fence(long ticket, Actor actor) {
-        Export gone = closeTarget();
+        List<Export> gone = closeTarget();
         Gate edge = stack.closeTarget("this session is over");
         actor.begin(ticket, () -> {
-            if (gone != null) {
-                host.server().get().closeConnections(gone);
+            for (Export export : gone) {
+                host.server().get().closeConnections(export);
             }
             try {
                 stack.fence(edge);
@@ -170,9 +180,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     }
 
     /// Commits the buffers to the disk after a failover to the checkpoint.
-    ///
-    /// @param outOfSync records each range before it is written
-    public void commit(OutOfSyncTracker outOfSync) throws BlockException {
+    public void commit() throws BlockException {
         CheckpointBuffers buffers = buffers().orElse(null);
         if (buffers == null) {
             return;
@@ -193,7 +201,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     @Override
     public void targetFailed(BlockException cause) {
         if (targetFailed.compareAndSet(false, true)) {
-            host.post().accept(new Event.RemoteFailed(cause.getMessage()));
+            host.post().accept(new Event.RemoteFailed(Optional.empty(), cause.getMessage()));
         }
     }
 
@@ -208,7 +216,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         return host.nodes().pair() + "-target";
     }
 
-    private @Nullable Export closeTarget() {
+    private List<Export> closeTarget() {
         host.monitor().daemon().unlist(targetId());
         return host.target().close();
     }
@@ -216,7 +224,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     /// Closes the target, waits for its requests, and closes the buffers. The guest is drained.
     @Override
     public void close() {
-        Export _ = closeTarget();
+        List<Export> _ = closeTarget();
         Gate session = stack.closeTarget("this node has stopped");
         if (session != null) {
             boolean _ = session.awaitQuiet();

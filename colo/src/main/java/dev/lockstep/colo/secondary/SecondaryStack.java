@@ -9,6 +9,7 @@ import dev.lockstep.colo.machine.Identity;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// A secondary's replication target: its disk behind one gate for each session, and its buffers if it has any.
@@ -34,6 +35,7 @@ final class SecondaryStack implements AutoCloseable {
     private final GuestGate guest;
     private final @Nullable CheckpointBuffers buffers;
     private final TargetObserver primary;
+    private final UnaryOperator<BlockDevice> marking;
 
     /// Guards `target` and `targetShut`. Not held during requests.
     private final ReentrantLock lock = new ReentrantLock();
@@ -43,7 +45,15 @@ final class SecondaryStack implements AutoCloseable {
 
     /// @param source null for a node without buffers
     /// @param limitBytes the limit for both buffers together
-    SecondaryStack(Gate disk, GuestGate guest, @Nullable BufferSource source, long limitBytes, Listener listener) {
+    /// @param marking wraps the target, so that it marks the write-intent bitmap
+    SecondaryStack(
+            Gate disk,
+            GuestGate guest,
+            @Nullable BufferSource source,
+            long limitBytes,
+            Listener listener,
+            UnaryOperator<BlockDevice> marking) {
+        this.marking = marking;
         this.disk = disk;
         this.guest = guest;
         this.buffers = source == null ? null : new CheckpointBuffers(disk, guest, source, limitBytes, listener);
@@ -190,7 +200,7 @@ final class SecondaryStack implements AutoCloseable {
     }
 
     private BlockDevice targetDevice(boolean saving) {
-        return new ObservedDevice(saving ? requireBuffers().target() : disk, primary);
+        return new ObservedDevice(marking.apply(saving ? requireBuffers().target() : disk), primary);
     }
 
     private void openShutTarget() {

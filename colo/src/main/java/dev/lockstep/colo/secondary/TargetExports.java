@@ -3,43 +3,44 @@ package dev.lockstep.colo.secondary;
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.primary.BlockChecksums;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import java.util.List;
-import org.jspecify.annotations.Nullable;
 
-/// The replication target of a secondary: one export, for the current session. Its name contains the
-/// session's number, so only the primary that has joined can open it.
+/// The replication target of a secondary: its disk and the checksums of that disk, as exports for the current
+/// session. Their names contain the session's number, so only the primary that has joined can open them.
 ///
 /// @hidden
 public final class TargetExports implements Exports {
     private final String name;
-    private volatile @Nullable Export current;
+    private volatile List<Export> current = List.of();
 
     /// @param name the pair's name
     public TargetExports(String name) {
         this.name = name;
     }
 
-    Export open(Nonce session, Gate edge) {
+    /// Returns the export of the disk.
+    Export open(Nonce session, Gate edge, BlockChecksums checksums) {
         Export opened = new Export(name + "/" + session, "the target of a joined primary", edge);
-        current = opened;
+        current = List.of(opened, new Export(opened.name() + BlockChecksums.EXPORT_SUFFIX, checksums));
         return opened;
     }
 
-    /// Refuses new clients, and returns the export that was open, or null.
-    @Nullable
-    Export close() {
-        Export gone = current;
-        current = null;
+    /// Refuses new clients, and returns the exports that were open.
+    List<Export> close() {
+        List<Export> gone = current;
+        current = List.of();
         return gone;
     }
 
     @Override
     public Answer resolve(String asked) {
-        Export open = current;
-        if (open != null && open.name().equals(asked)) {
-            return new Found(open);
+        for (Export open : current) {
+            if (open.name().equals(asked)) {
+                return new Found(open);
+            }
         }
         if (asked.equals(name)) {
             return new Refused(

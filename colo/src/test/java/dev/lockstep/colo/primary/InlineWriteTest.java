@@ -14,7 +14,6 @@ import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.machine.Acknowledgement;
-import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
@@ -24,7 +23,6 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.server.NbdServer;
 import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.Set;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -37,9 +35,9 @@ class InlineWriteTest {
 
     private final BlockDevice near = new MemoryDevice(SIZE);
     private final FaultDevice far = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
-    private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(SIZE), new PairListener() {
+    private final PairDevice pair = Peers.device(near, new PairListener() {
         @Override
-        public void peerFailed(Gate peer, Failure failure) {
+        public void peerFailed(AttachedPeer peer, Failure failure) {
             peerFailed = true;
         }
 
@@ -55,11 +53,14 @@ class InlineWriteTest {
     @BeforeEach
     void pairUp() throws Exception {
         server = NbdServer.start(Exports.of(new Export("far", new Gate(far))));
-        Address address = server.listen(Address.parse("127.0.0.1:0"));
-        remote = RemoteDevice.open(
+        remote = connect(server);
+        Peers.attachInSync(pair, remote);
+    }
+
+    private static RemoteDevice connect(NbdServer to) throws Exception {
+        Address address = to.listen(Address.parse("127.0.0.1:0"));
+        return RemoteDevice.open(
                 RemoteOptions.of(NbdUri.parse("nbd://" + address + "/far")).withWaitersRead());
-        pair.attach(new Gate(remote), true);
-        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
     }
 
     @AfterEach
@@ -73,6 +74,24 @@ class InlineWriteTest {
         int value = writeUntilDoneAtOnce();
         assertHolds(near, value);
         assertHolds(far, value);
+    }
+
+    @Test
+    void an_inline_write_waits_for_every_peer() throws Exception {
+        FaultDevice third = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
+        try (NbdServer other = NbdServer.start(Exports.of(new Export("far", new Gate(third))));
+                RemoteDevice connection = connect(other)) {
+            Peers.attachInSync(pair, connection);
+            int value = writeUntilDoneAtOnce();
+            assertHolds(third, value);
+            FaultDevice.Rule hold = third.add(Fault.hold().on(Operation.WRITE));
+            assertFalse(pair.writeNow(0, bytes(value + 1)));
+            FutureTask<Void> read = waitingRead(value + 1);
+            hold.remove();
+            read.get();
+            assertHolds(far, value + 1);
+            assertHolds(third, value + 1);
+        }
     }
 
     @Test

@@ -19,84 +19,33 @@ import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.machine.Acknowledgement;
-import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.nbd.MetaContext;
 import java.nio.ByteBuffer;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Optional;
 import java.util.Random;
 import java.util.Set;
-import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.concurrent.atomic.AtomicReference;
-import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 
 class PairDeviceTest {
     private static final int SIZE = 1 << 20;
-    private static final Duration SHORT = Duration.ofMillis(100);
 
     private final FaultyDisk near = new FaultyDisk("near", SIZE, 1);
     private final FaultyDisk far = new FaultyDisk("far", SIZE, 2);
     private final Recorder notifications = new Recorder();
-    private final PairDevice pair = new PairDevice(new Gate(near), new OutOfSyncTracker(near.size()), notifications);
+    private final PairDevice pair = Peers.device(near, notifications);
     private final Gate guest = new Gate(pair);
 
-    /// Records the pair's notifications.
-    private static final class Recorder implements PairListener {
-        final ConcurrentLinkedQueue<Failure> peerFailures = new ConcurrentLinkedQueue<>();
-        final ConcurrentLinkedQueue<Failure> localFailures = new ConcurrentLinkedQueue<>();
-
-        @Override
-        public void peerFailed(Gate peer, Failure failure) {
-            peerFailures.add(failure);
-        }
-
-        @Override
-        public void localFailed(Failure failure) {
-            localFailures.add(failure);
-        }
-    }
-
-    /// A guest request that runs on its own thread, and its result.
-    private static final class Request {
-        private final Thread thread;
-        private final AtomicReference<@Nullable Exception> failure = new AtomicReference<>();
-
-        Request(ReplicatedRequest.OnLocal request) {
-            thread = Thread.ofVirtual().start(() -> {
-                try {
-                    request.run();
-                } catch (BlockException | RuntimeException e) {
-                    failure.set(e);
-                }
-            });
-        }
-
-        boolean done() {
-            return !thread.isAlive();
-        }
-
-        void succeeds() {
-            await().until(this::done);
-            assertEquals(null, failure.get());
-        }
-
-        void assertStillPending() {
-            await().during(SHORT).until(() -> !done());
-        }
-    }
-
     private void pairUp() {
-        pair.attach(new Gate(far), true);
-        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        Peers.attachInSync(pair, far);
     }
 
     private static ResyncTask fullResync(PairDevice device, AttachedPeer replica) {
         device.outOfSync().invalidate();
-        return new ResyncTask(device, replica);
+        return new ResyncTask(device, replica, Optional.empty());
     }
 
     private static ByteBuffer bytes(int length, int value) {
@@ -155,9 +104,8 @@ class PairDeviceTest {
         FaultyDisk remote = new FaultyDisk("far", SIZE, random.nextLong());
         remote.failAtWrite = 1 + random.nextInt(200);
         Recorder recorder = new Recorder();
-        PairDevice device = new PairDevice(new Gate(local), new OutOfSyncTracker(local.size()), recorder);
-        device.attach(new Gate(remote), true);
-        device.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        PairDevice device = Peers.device(local, recorder);
+        Peers.attachInSync(device, remote);
         AtomicInteger acknowledged = new AtomicInteger();
         List<Request> writers = new ArrayList<>();
         for (int i = 0; i < 6; i++) {
@@ -180,7 +128,7 @@ class PairDeviceTest {
         });
         assertTrue(writers.stream().noneMatch(Request::done));
         device.permit(Acknowledgement.LOCAL_ONLY);
-        device.detach();
+        Peers.detachAll(device);
         writers.forEach(Request::succeeds);
         assertEquals(360, acknowledged.get());
         assertEquals(1, recorder.peerFailures.size());
@@ -201,9 +149,8 @@ class PairDeviceTest {
     @Test
     void both_disks_flush_at_the_same_time() {
         FaultDevice slow = new FaultDevice(new Gate(near));
-        PairDevice device = new PairDevice(new Gate(slow), new OutOfSyncTracker(SIZE), notifications);
-        device.attach(new Gate(far), true);
-        device.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        PairDevice device = Peers.device(slow, notifications);
+        Peers.attachInSync(device, far);
         FaultDevice.Rule hold = slow.add(Fault.hold());
         Request flush = new Request(device::flush);
         await().until(() -> hold.hits() == 1 && far.flushes.get() == 1);
@@ -227,11 +174,11 @@ class PairDeviceTest {
         assertEquals(written, context.statuses(0, size), "while both nodes flush");
         pair.outOfSync().endFlush(before, true);
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
-        pair.detach();
-        pair.attach(new Gate(new MemoryDevice("fresh", size)), false);
+        Peers.detachAll(pair);
+        Peers.attach(pair, new MemoryDevice("fresh", size));
         pair.outOfSync().invalidate();
         assertEquals(List.of(new MetaContext.Status(size, 1)), context.statuses(0, size));
-        pair.peerInSync();
+        pair.setInSync(pair.peers().getFirst(), true);
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
     }
 
@@ -253,11 +200,10 @@ class PairDeviceTest {
             @Override
             public void flush() throws BlockException {
                 super.flush();
-                pair.peerInSync();
+                pair.setInSync(pair.peers().getFirst(), true);
             }
         };
-        pair.attach(new Gate(peer), false);
-        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        Peers.require(pair, Peers.attach(pair, peer));
         guest.write(0, bytes(4096, 7), WriteFlag.NONE);
         guest.flush();
         assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
@@ -291,22 +237,23 @@ class PairDeviceTest {
                 super.write(offset, source, flags);
             }
         };
-        ResyncIo io = pair.resyncIo(pair.attach(new Gate(peer), true));
-        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        Peers.attachInSync(pair, peer);
         far.fill((byte) 3);
         far.badByte = 5000;
-        assertThrows(BlockException.class, () -> repair(io));
+        assertThrows(BlockException.class, this::repair);
         assertEquals(0, notifications.peerFailures.size());
         far.badByte = -1;
-        assertFalse(repair(io));
-        assertTrue(repair(io));
-        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
+        assertFalse(repair());
+        assertTrue(repair());
+        assertEquals(SIZE, pair.outOfSync().bytes());
     }
 
-    /// Repairs the first cluster, and returns whether it was already equal on both nodes.
-    private static boolean repair(ResyncIo io) throws BlockException {
-        ByteBuffer ours = ByteBuffer.allocate(OutOfSyncTracker.CLUSTER_BYTES);
-        return io.areEqual(0, ours, ByteBuffer.allocate(ours.capacity()), true);
+    /// Repairs the disk, and returns whether it was already equal on both nodes.
+    private boolean repair() throws BlockException {
+        return new Verification(pair, Optional.empty(), true)
+                .run(0, 1)
+                .differing()
+                .isEmpty();
     }
 
     @Test
@@ -314,7 +261,7 @@ class PairDeviceTest {
         pairUp();
         near.badByte = 5000;
         assertThrows(BlockException.class, () -> guest.write(4096, bytes(4096, 9), WriteFlag.NONE));
-        pair.detach();
+        Peers.detachAll(pair);
         pair.reconcile();
     }
 
@@ -326,7 +273,7 @@ class PairDeviceTest {
         Request inFlight = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));
         await().until(() -> notifications.peerFailures.size() == 1);
         pair.permit(Acknowledgement.HOLD);
-        pair.detach();
+        Peers.detachAll(pair);
         Request later = new Request(() -> guest.write(512, bytes(512, 2), WriteFlag.NONE));
         later.assertStillPending();
         inFlight.assertStillPending();
@@ -335,8 +282,8 @@ class PairDeviceTest {
         overlapping.assertStillPending();
         FaultyDisk next = new FaultyDisk("next", SIZE, 3);
         next.fill((byte) 0x55);
-        AttachedPeer replica = pair.attach(new Gate(next), false);
-        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        AttachedPeer replica = Peers.attach(pair, next);
+        Peers.require(pair, replica);
         inFlight.succeeds();
         later.succeeds();
         overlapping.succeeds();
@@ -363,13 +310,13 @@ class PairDeviceTest {
         FaultyDisk big = new FaultyDisk("near", 20 << 20, seed);
         FaultyDisk copy = new FaultyDisk("far", 20 << 20, seed + 1);
         copy.fill((byte) 0x77);
-        PairDevice device = new PairDevice(new Gate(big), new OutOfSyncTracker(big.size()), notifications);
+        PairDevice device = Peers.device(big, notifications);
         Random random = new Random(seed);
         for (int i = 0; i < 50; i++) {
             device.write(random.nextInt(18 << 20), bytes(5000, random.nextInt()), WriteFlag.NONE);
         }
-        AttachedPeer replica = device.attach(new Gate(copy), false);
-        device.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        AttachedPeer replica = Peers.attach(device, copy);
+        Peers.require(device, replica);
         List<Request> writers = new ArrayList<>();
         for (int i = 0; i < 4; i++) {
             Random own = new Random(random.nextLong());
@@ -390,9 +337,9 @@ class PairDeviceTest {
     void a_resync_that_ends_late_does_not_count_for_the_next_peer() throws BlockException {
         FaultyDisk next = new FaultyDisk("next", SIZE, 3);
         near.fill((byte) 1);
-        ResyncTask late = fullResync(pair, pair.attach(new Gate(far), false));
-        pair.detach();
-        AttachedPeer replica = pair.attach(new Gate(next), false);
+        ResyncTask late = fullResync(pair, Peers.attach(pair, far));
+        Peers.detachAll(pair);
+        AttachedPeer replica = Peers.attach(pair, next);
         pair.outOfSync().invalidate();
         late.run();
         assertEquals(0, next.writes.get());
@@ -401,8 +348,8 @@ class PairDeviceTest {
 
     @Test
     void a_resync_stops_on_the_first_failure_or_on_cancellation() {
-        AttachedPeer replica = pair.attach(new Gate(far), false);
-        pair.permit(new Acknowledgement(false, Set.of(new Nonce(0, 0))));
+        AttachedPeer replica = Peers.attach(pair, far);
+        Peers.require(pair, replica);
         ResyncTask cancelled = fullResync(pair, replica);
         cancelled.cancel("the server stops");
         assertThrows(BlockException.class, cancelled::run);

@@ -12,9 +12,9 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.FilterDevice;
-import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.List;
+import java.util.Optional;
 import java.util.Random;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
@@ -24,7 +24,7 @@ class SparseResyncTest implements PairListener {
     private static final int BLOCK = 4096;
 
     @Override
-    public void peerFailed(Gate peer, Failure failure) {
+    public void peerFailed(AttachedPeer peer, Failure failure) {
         fail(failure.cause());
     }
 
@@ -39,22 +39,20 @@ class SparseResyncTest implements PairListener {
         AtomicInteger queries = new AtomicInteger();
         try (FileDevice local = FileDevice.inMemory("local", SIZE);
                 FileDevice remote = FileDevice.inMemory("remote", SIZE)) {
-            PairDevice pair = new PairDevice(new Gate(local), new OutOfSyncTracker(SIZE), this);
+            PairDevice pair = Peers.device(local, this);
             for (int cluster = 0; cluster < 200; cluster += 2) {
                 int offset = cluster * OutOfSyncTracker.CLUSTER_BYTES + (1 + random.nextInt(14)) * BLOCK;
                 pair.write(offset, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
             }
             remote.write(0, ByteBuffer.wrap(BlockDeviceContract.randomBytes(random, BLOCK)), WriteFlag.NONE);
-            AttachedPeer replica = pair.attach(
-                    new Gate(new FilterDevice(remote) {
-                        @Override
-                        public List<Extent> extents(long offset, long length) throws BlockException {
-                            queries.incrementAndGet();
-                            return super.extents(offset, length);
-                        }
-                    }),
-                    false);
-            ResyncTask resync = new ResyncTask(pair, replica);
+            AttachedPeer replica = Peers.attach(pair, new FilterDevice(remote) {
+                @Override
+                public List<Extent> extents(long offset, long length) throws BlockException {
+                    queries.incrementAndGet();
+                    return super.extents(offset, length);
+                }
+            });
+            ResyncTask resync = new ResyncTask(pair, replica, Optional.empty());
             resync.run();
 
             assertEquals(2, queries.get(), "one for the map, one before the stale block is zeroed");

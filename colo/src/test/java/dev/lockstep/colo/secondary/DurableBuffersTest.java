@@ -118,7 +118,8 @@ class DurableBuffersTest implements SecondaryStack.Listener {
                     new GuestGate(disk),
                     BufferSource.of(BufferStore.inDirectory(directory)),
                     MIB,
-                    this)) {
+                    this,
+                    it -> it)) {
                 stack.requireBuffers().begin(FIRST);
                 write(stack.guest().gate(), last, 4 * KIB, 6);
                 assertArrayEquals(
@@ -200,14 +201,16 @@ class DurableBuffersTest implements SecondaryStack.Listener {
                 new GuestGate(disk),
                 DurableBuffers.open(new BufferDirectory(directory)),
                 16 * MIB,
-                this);
+                this,
+                it -> it);
         stack.requireBuffers().begin(FIRST);
         return stack;
     }
 
     private SecondaryStack restart(BlockDevice disk, Identity checkpoint) throws BlockException {
         DurableBuffers buffers = DurableBuffers.open(new BufferDirectory(directory));
-        SecondaryStack stack = new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, 16 * MIB, this);
+        SecondaryStack stack =
+                new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, 16 * MIB, this, it -> it);
         assertTrue(stack.requireBuffers().adopt(new DurableRecord(Standing.FOLLOWING, checkpoint, true, false)));
         stack.requireBuffers().prepare();
         return stack;

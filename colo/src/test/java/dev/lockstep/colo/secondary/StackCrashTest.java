@@ -96,7 +96,8 @@ class StackCrashTest implements SecondaryStack.Listener {
     }
 
     private SecondaryStack stack(CrashingHost host, DurableBuffers buffers) {
-        return new SecondaryStack(new Gate(host.disk()), new GuestGate(host.disk()), buffers, Long.MAX_VALUE, this);
+        return new SecondaryStack(
+                new Gate(host.disk()), new GuestGate(host.disk()), buffers, Long.MAX_VALUE, this, it -> it);
     }
 
     /// Takes a checkpoint in the state machine's order, so that the stored record always names existing buffers.

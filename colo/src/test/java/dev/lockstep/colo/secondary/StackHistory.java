@@ -52,7 +52,7 @@ final class StackHistory implements SecondaryStack.Listener {
 
     StackHistory(BlockDevice disk, BufferSource buffers, long limit, long seed) throws BlockException {
         this.seed = seed;
-        stack = new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, limit, this);
+        stack = new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, limit, this, it -> it);
         target = join();
     }
 

@@ -1,0 +1,103 @@
+package dev.lockstep.colo.primary;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/// Reads the primary's disk. On a volume with members, a range that the disk cannot read is taken from an in-sync
+/// member and rewritten. The disk counts as failed only if no member answers or the rewrite fails. Thread-safe.
+final class LocalCopy {
+    /// A rewrite covers whole units of this size, because a disk would have to read the rest of a damaged one.
+    private static final int UNIT_BYTES = 4096;
+
+    /// The disk. An error of a request here fails it.
+    final Gate gate;
+
+    private final Gate unreported;
+    private final OutOfSyncTracker outOfSync;
+    private final Supplier<List<AttachedPeer>> peersInSync;
+    private final PairListener listener;
+
+    LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> peersInSync, PairListener listener) {
+        this.gate = disk.gate();
+        this.unreported = disk.unreported();
+        this.outOfSync = disk.outOfSync();
+        this.peersInSync = peersInSync;
+        this.listener = listener;
+    }
+
+    /// Reads a range that the caller has not locked in [OutOfSyncTracker#ranges].
+    void read(long offset, ByteBuffer target) throws BlockException {
+        BlockException error = tryRead(offset, target);
+        if (error == null) {
+            return;
+        }
+        long from = offset / UNIT_BYTES * UNIT_BYTES;
+        long end = Math.min(gate.size(), Math.ceilDiv(offset + target.remaining(), UNIT_BYTES) * UNIT_BYTES);
+        ByteBuffer units = ByteBuffer.allocate((int) (end - from));
+        try (var _ = outOfSync.ranges.shared(from, end - from)) {
+            repair(from, units, error);
+        }
+        target.put(units.slice((int) (offset - from), target.remaining()));
+    }
+
+    /// Reads a range that the caller has locked in [OutOfSyncTracker#ranges].
+    void readLocked(long offset, ByteBuffer target) throws BlockException {
+        BlockException error = tryRead(offset, target);
+        if (error != null) {
+            repair(offset, target, error);
+        }
+    }
+
+    /// Reads a range, and returns the error if it is one that a rewrite may cure. The buffer's position then stays.
+    @Nullable
+    BlockException tryRead(long offset, ByteBuffer target) throws BlockException {
+        if (outOfSync.hasMembers()) {
+            try {
+                unreported.read(offset, target.duplicate());
+                target.position(target.limit());
+                return null;
+            } catch (BlockException e) {
+                if (e.kind() == Kind.IO || e.kind() == Kind.CORRUPT) {
+                    return e;
+                }
+            }
+        }
+        gate.read(offset, target);
+        return null;
+    }
+
+    private void repair(long offset, ByteBuffer target, BlockException error) throws BlockException {
+        int length = target.remaining();
+        if (!readFromPeer(offset, target)) {
+            gate.read(offset, target);
+            return;
+        }
+        listener.localFailed(new PairListener.Failure(Operation.READ, offset, length, error));
+        try {
+            outOfSync.begin(offset, length);
+            gate.write(offset, target.duplicate(), WriteFlag.DURABLE);
+        } catch (BlockException _) {
+            // The disk has reported its failure to the state machine, and the read has its data.
+        }
+        target.position(target.limit());
+    }
+
+    private boolean readFromPeer(long offset, ByteBuffer target) {
+        for (AttachedPeer peer : peersInSync.get()) {
+            try {
+                peer.gate.read(offset, target.duplicate());
+                return true;
+            } catch (BlockException _) {
+                // The peer reports its own failure, and another one may answer.
+            }
+        }
+        return false;
+    }
+}

@@ -1,0 +1,146 @@
+package dev.lockstep.colo.primary;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.Fault.Operation;
+import dev.lockstep.block.quorum.QuorumEvent;
+import dev.lockstep.colo.Side;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CopyOnWriteArrayList;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Tests the vote among three copies, and the repair of read errors.
+class MemberRepairTest {
+    private static final int BLOCK = 4096;
+    private static final int DATA = 16 * BLOCK;
+
+    private final List<QuorumEvent> events = new CopyOnWriteArrayList<>();
+    private Members volume;
+
+    @BeforeEach
+    void create(@TempDir Path directory) throws IOException {
+        volume = new Members(directory);
+    }
+
+    @AfterEach
+    void close() throws IOException {
+        volume.close();
+    }
+
+    /// Attaches all members, fills the start of the disk, and returns the disk's content.
+    private byte[] fill() throws BlockException {
+        volume.attachAll();
+        volume.write(0, DATA);
+        return volume.a.bytes();
+    }
+
+    private Verifier verifier() {
+        Verifier verifier = new Verifier(volume.device, "vm", null, events::add);
+        verifier.setVoter(Optional.of("a"));
+        return verifier;
+    }
+
+    @Test
+    void the_vote_names_each_minority_and_a_repair_rewrites_it_even_on_the_primary() throws BlockException {
+        byte[] right = fill();
+        volume.a.scribble(BLOCK, 2 * BLOCK);
+        volume.c.scribble(3 * BLOCK + 5, 100);
+        List<Side.Vote> expected = List.of(
+                new Side.Vote(BLOCK, 2 * BLOCK, true, List.of("a")),
+                new Side.Vote(3 * BLOCK, BLOCK, true, List.of("c")));
+        Verifier verifier = verifier();
+
+        assertEquals(expected, verifier.verify(0, false).votes());
+        assertEquals(3 * BLOCK, verifier.last().orElseThrow().differingBytes());
+        assertEquals(
+                List.of(
+                        new QuorumEvent.ReportBad(QuorumEvent.Operation.READ, null, "local", BLOCK, 2 * BLOCK),
+                        new QuorumEvent.ReportBad(QuorumEvent.Operation.READ, null, "remote-c", 3 * BLOCK, BLOCK)),
+                events);
+
+        assertEquals(expected, verifier.verify(0, true).votes());
+        assertEquals(0, verifier.last().orElseThrow().differingBytes());
+        assertArrayEquals(right, volume.a.bytes());
+        assertArrayEquals(right, volume.c.bytes());
+    }
+
+    @Test
+    void without_a_majority_a_repair_changes_nothing() throws BlockException {
+        byte[] onPrimary = fill();
+        volume.b.scribble(0, BLOCK);
+        volume.c.scribble(0, BLOCK);
+        byte[] onB = volume.b.bytes();
+        List<Side.Vote> undecided = List.of(new Side.Vote(0, BLOCK, false, List.of()));
+        Verifier verifier = verifier();
+
+        assertEquals(undecided, verifier.verify(0, true).votes());
+        assertEquals(List.of(new QuorumEvent.Failure("vm", 0, BLOCK)), events);
+        assertEquals(BLOCK, verifier.last().orElseThrow().differingBytes());
+
+        volume.device.detach(volume.device.peers().getLast());
+        assertEquals(undecided, verifier.verify(0, true).votes(), "two of three members");
+        assertArrayEquals(onPrimary, volume.a.bytes());
+        assertArrayEquals(onB, volume.b.bytes());
+    }
+
+    @Test
+    void the_background_verification_reports_and_does_not_repair() throws BlockException {
+        fill();
+        volume.b.scribble(0, BLOCK);
+        Verifier verifier = new Verifier(volume.device, "vm", Duration.ofMillis(20), events::add);
+        try {
+            verifier.setVoter(Optional.of("a"));
+            await().until(() -> events.size() >= 2);
+            assertEquals(BLOCK, verifier.last().orElseThrow().differingBytes());
+        } finally {
+            verifier.stop();
+        }
+    }
+
+    @Test
+    void a_read_error_is_answered_from_a_member_and_whole_blocks_are_rewritten() throws BlockException {
+        byte[] right = fill();
+        volume.a.scribble(BLOCK, BLOCK);
+        volume.a.faults.add(Fault.error(Kind.IO).on(Operation.READ));
+        volume.b.faults.add(Fault.error(Kind.IO).on(Operation.READ));
+
+        assertArrayEquals(
+                Arrays.copyOfRange(right, BLOCK + 512, BLOCK + 1024), DiskModel.read(volume.device, BLOCK + 512, 512));
+        assertArrayEquals(right, volume.a.bytes());
+        assertEquals(1, volume.failures.localFailures.size());
+        assertEquals(0, volume.reportedReads.get());
+    }
+
+    @Test
+    void a_read_error_fails_the_disk_if_no_member_is_in_sync() throws BlockException {
+        fill();
+        volume.device.peers().forEach(peer -> volume.device.setInSync(peer, false));
+        volume.a.faults.add(Fault.error(Kind.IO).on(Operation.READ));
+        assertThrows(BlockException.class, () -> DiskModel.read(volume.device, 0, BLOCK));
+        assertEquals(1, volume.reportedReads.get());
+    }
+
+    @Test
+    void an_unreadable_primary_has_no_vote() throws BlockException {
+        byte[] right = fill();
+        volume.a.scribble(0, BLOCK);
+        volume.a.faults.add(Fault.error(Kind.IO).on(Operation.READ));
+        assertEquals(List.of("a"), verifier().verify(0, true).votes().getFirst().minority());
+        assertArrayEquals(right, volume.a.bytes());
+    }
+}
