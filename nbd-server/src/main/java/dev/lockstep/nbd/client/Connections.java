@@ -74,10 +74,7 @@ final class Connections {
         this.options = options;
         this.onFailure = onFailure;
         this.places = new AtomicReferenceArray<>(options.connections());
-        this.watchdog = Thread.ofPlatform()
-                .daemon()
-                .name("nbd-client watchdog " + options.uri())
-                .unstarted(this::watch);
+        this.watchdog = ConnectionThreads.create("nbd-client watchdog " + options.uri(), options.waitersRead(), this::watch);
         this.keepers =
                 IntStream.range(0, places.length()).mapToObj(this::keeper).toList();
         try {

@@ -15,6 +15,9 @@ final class Outgoing {
     /// 32 requests of 4 KiB with their headers leave in one system call.
     private static final int STAGING_BYTES = 256 << 10;
 
+    /// The size until more has to be staged, so that an idle connection costs little.
+    private static final int FIRST_BYTES = 8 << 10;
+
     /// Up to this size, copying a payload next to its header is cheaper than a gathering write. A longer payload in
     /// direct memory is written without a copy.
     private static final int COPY_BYTES_MAX = 16 << 10;
@@ -32,7 +35,7 @@ final class Outgoing {
     /// counted. Only the writer accesses the following fields.
     private final AtomicInteger backlog = new AtomicInteger();
 
-    private final ByteBuffer staging = ByteBuffer.allocateDirect(STAGING_BYTES);
+    private ByteBuffer staging = ByteBuffer.allocateDirect(FIRST_BYTES);
 
     Outgoing(NbdConnection connection, GatheringByteChannel channel, HeaderStyle headers) {
         this.connection = connection;
@@ -108,7 +111,7 @@ final class Outgoing {
 
     private void appendHeader(ClientRequest request) throws IOException {
         if (staging.remaining() < NbdProtocol.EXTENDED_REQUEST_BYTES) {
-            writeStaging(null);
+            makeRoom();
         }
         staging.putInt(extended ? NbdProtocol.EXTENDED_REQUEST_MAGIC : NbdProtocol.REQUEST_MAGIC)
                 .putShort((short) request.flags)
@@ -132,12 +135,20 @@ final class Outgoing {
         }
         while (payload.hasRemaining()) {
             if (!staging.hasRemaining()) {
-                writeStaging(null);
+                makeRoom();
             }
             int count = Math.min(staging.remaining(), payload.remaining());
             staging.put(staging.position(), payload, payload.position(), count);
             staging.position(staging.position() + count);
             payload.position(payload.position() + count);
+        }
+    }
+
+    private void makeRoom() throws IOException {
+        if (staging.capacity() < STAGING_BYTES) {
+            staging = ByteBuffer.allocateDirect(STAGING_BYTES).put(staging.flip());
+        } else {
+            writeStaging(null);
         }
     }
 

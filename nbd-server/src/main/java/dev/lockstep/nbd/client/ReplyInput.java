@@ -9,6 +9,9 @@ final class ReplyInput {
     /// Holds the replies to 62 reads of 4 KiB, so that one system call receives a full queue.
     private static final int BUFFER_BYTES = 256 << 10;
 
+    /// The size until a read fills the buffer, so that an idle connection costs little.
+    private static final int FIRST_BYTES = 8 << 10;
+
     /// From this size on, a payload is read directly into the caller's direct buffer.
     private static final int STRAIGHT_BYTES_MIN = 32 << 10;
 
@@ -22,7 +25,7 @@ final class ReplyInput {
     private boolean straight;
 
     /// Always in read mode: the bytes between position and limit are unconsumed.
-    private final ByteBuffer buffer = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
+    private ByteBuffer buffer = ByteBuffer.allocateDirect(FIRST_BYTES).limit(0);
 
     ReplyInput(Link link) {
         this.link = link;
@@ -34,7 +37,7 @@ final class ReplyInput {
     }
 
     /// Returns the buffer with at least `bytes` in it, which the caller consumes with relative
-    /// gets.
+    /// gets before it calls another method.
     ///
     /// @throws EOFException if the server closed the connection before
     ByteBuffer need(int bytes) throws IOException {
@@ -93,7 +96,11 @@ final class ReplyInput {
     }
 
     private void fill() throws IOException {
-        buffer.compact();
+        if (buffer.limit() == FIRST_BYTES && buffer.capacity() == FIRST_BYTES) {
+            buffer = ByteBuffer.allocateDirect(BUFFER_BYTES).put(buffer);
+        } else {
+            buffer.compact();
+        }
         if (straight) {
             buffer.limit(Math.max(HEADERS_BYTES, buffer.position() + 1));
         }

@@ -38,10 +38,7 @@ final class ReplyReader {
         this.incoming = incoming;
         this.inFlight = inFlight;
         this.waitersRead = waitersRead;
-        this.reader = Thread.ofPlatform()
-                .daemon()
-                .name("nbd-client " + connection.description())
-                .unstarted(this::read);
+        this.reader = ConnectionThreads.create("nbd-client " + connection.description(), waitersRead, this::read);
     }
 
     void start() {

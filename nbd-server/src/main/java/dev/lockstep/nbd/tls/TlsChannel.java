@@ -22,7 +22,8 @@ import javax.net.ssl.SSLException;
 /// session. The end of the socket therefore counts as the end of the stream. Closing sends nothing, so
 /// it never waits for a peer that does not read. For an orderly shutdown, call [#sayClosed] first.
 public final class TlsChannel implements ByteChannel, GatheringByteChannel {
-    /// 15 records, which is about what one system call transfers on a busy stream.
+    /// 15 records, which is about what one system call transfers on a busy stream. The buffers hold one record
+    /// until they need more, so that an idle connection costs little.
     private static final int BUFFER_BYTES = 256 << 10;
 
     private static final ByteBuffer[] NOTHING = {};
@@ -35,7 +36,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     private final int recordBytes;
 
     /// Received bytes that are not yet decrypted, between position and limit. Used only by the reader.
-    private final ByteBuffer received = ByteBuffer.allocateDirect(BUFFER_BYTES).limit(0);
+    private ByteBuffer received;
 
     /// Decrypted bytes that did not fit the caller's buffer, between position and limit. Used only by
     /// the reader.
@@ -45,7 +46,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     private final ReentrantLock writing = new ReentrantLock();
 
     /// A heap buffer, because the JDK encrypts fastest into an array.
-    private final ByteBuffer sending = ByteBuffer.allocate(BUFFER_BYTES);
+    private ByteBuffer sending;
 
     /// Guards: begun. Held during the handshake.
     private final ReentrantLock beginning = new ReentrantLock();
@@ -60,6 +61,8 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         this.engine = engine;
         this.authorization = authorization;
         this.recordBytes = engine.getSession().getPacketBufferSize();
+        this.received = ByteBuffer.allocateDirect(recordBytes).limit(0);
+        this.sending = ByteBuffer.allocate(recordBytes);
         this.decrypted = ByteBuffer.allocateDirect(recordBytes).limit(0);
     }
 
@@ -238,7 +241,11 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     }
 
     private boolean receive() throws IOException {
-        received.compact();
+        if (received.limit() == received.capacity() && received.capacity() < BUFFER_BYTES) {
+            received = ByteBuffer.allocateDirect(BUFFER_BYTES).put(received);
+        } else {
+            received.compact();
+        }
         try {
             return socket.read(received) >= 0;
         } finally {
@@ -300,7 +307,9 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
     ///
     /// @return the number of bytes consumed from `sources`
     private int wrap(ByteBuffer[] sources, int offset, int length) throws IOException {
-        if (sending.remaining() < recordBytes) {
+        if (sending.remaining() < recordBytes && sending.capacity() < BUFFER_BYTES) {
+            sending = ByteBuffer.allocate(BUFFER_BYTES).put(sending.flip());
+        } else if (sending.remaining() < recordBytes) {
             flush();
         }
         SSLEngineResult result = engine.wrap(sources, offset, length, sending);
