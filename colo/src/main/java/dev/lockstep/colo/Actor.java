@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
@@ -23,12 +24,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.LongFunction;
@@ -37,7 +33,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Runs a node's state machine on one platform thread, so that a busy guest never delays a decision.
+/// Runs a node's state machine on platform threads, so that a busy guest never delays a decision. The actors of a
+/// process share those threads; "the actor's thread" is the one that runs the current step.
 ///
 /// It takes one event at a time, installs the next state, and carries out the actions in order. It
 /// handles stores, claims, the clock and the answers to callers itself, and passes every other action to
@@ -110,22 +107,30 @@ public final class Actor implements AutoCloseable {
     /// How long [#close] waits for a store in progress.
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
 
-    /// Stores and long actions use platform threads, because a file operation on a hung disk would pin a carrier.
-    private static final ExecutorService WORKERS = Executors.newCachedThreadPool(
-            Thread.ofPlatform().daemon().name("colo-action-", 0).factory());
-
     private final Executor executor;
     private final RecordStore store;
     private final @Nullable Arbitration arbitration;
-    private final BlockingQueue<Runnable> tasks = new LinkedBlockingQueue<>();
+    private final String name;
+    private final SerialExecutor tasks = new SerialExecutor(ActorThreads.STEPS);
+    private final Runnable clock = this::requestTick;
+    private final AtomicBoolean tickDue = new AtomicBoolean();
     private final PendingCalls<Optional<String>> answers = new PendingCalls<>();
     private final PendingCalls<Action> replies = new PendingCalls<>();
     private final AtomicLong nextRequest = new AtomicLong(1);
-    private final ExecutorService storer = Executors.newSingleThreadExecutor(
-            Thread.ofPlatform().daemon().name("colo-store").factory());
+
+    /// Stores and long actions use platform threads, because a file operation on a hung disk would pin a carrier.
+    private final SerialExecutor storer = new SerialExecutor(IoPool::start);
+
     private final CountDownLatch ended = new CountDownLatch(1);
     private final Signal steps = new Signal();
-    private final Thread thread;
+    private final Step first;
+
+    /// The tasks that arrived before the start; null after it. Used only on the actor's thread.
+    private @Nullable List<Runnable> early = new ArrayList<>();
+
+    /// When the last clock event was handled. Used only on the actor's thread.
+    private long tickNanos;
+
     private volatile ReplicaState node;
     private volatile @Nullable String failure;
     private volatile boolean closed;
@@ -140,7 +145,8 @@ public final class Actor implements AutoCloseable {
         this.executor = executor;
         this.store = store;
         this.node = first.node();
-        this.thread = Thread.ofPlatform().name("colo-" + name).unstarted(() -> run(first));
+        this.name = name;
+        this.first = first;
     }
 
     /// Returns a random number that no host will draw again.
@@ -149,7 +155,16 @@ public final class Actor implements AutoCloseable {
     }
 
     public void start() {
-        thread.start();
+        tasks.execute(() -> {
+            List<Runnable> waiting = Objects.requireNonNull(early);
+            early = null;
+            tickNanos = System.nanoTime();
+            runTask(() -> {
+                ActorThreads.startTicking(clock);
+                apply(first);
+            });
+            waiting.forEach(this::runTask);
+        });
         if (arbitration != null) {
             arbitration.start();
         }
@@ -172,13 +187,13 @@ public final class Actor implements AutoCloseable {
 
     /// Queues an event. It never blocks.
     public void post(Event event) {
-        tasks.add(() -> handle(event));
+        submit(() -> handle(event));
     }
 
     /// Returns when the events that were posted before this call have been handled, or the node has ended.
     public void awaitHandled() {
         AtomicBoolean reached = new AtomicBoolean();
-        tasks.add(() -> {
+        submit(() -> {
             reached.set(true);
             steps.signal();
         });
@@ -224,7 +239,7 @@ public final class Actor implements AutoCloseable {
 
     /// Runs a long action in the background, and posts its outcome.
     public void begin(long ticket, Work work) {
-        WORKERS.execute(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
+        IoPool.start(() -> run(ticket, FailureSource.LOCAL, work, new Event.Done(ticket)));
     }
 
     /// Runs a long action after the stores that have been started, and before later ones.
@@ -267,46 +282,68 @@ public final class Actor implements AutoCloseable {
         if (arbitration != null) {
             arbitration.close();
         }
-        tasks.add(() -> {});
+        tasks.execute(this::finish);
         try {
-            if (thread.isAlive() && !Thread.currentThread().equals(thread)) {
-                boolean _ = thread.join(CLOSE_TIMEOUT);
-            }
-            storer.shutdown();
-            boolean _ = storer.awaitTermination(CLOSE_TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
+            tasks.awaitQueued(CLOSE_TIMEOUT);
+            storer.awaitQueued(CLOSE_TIMEOUT);
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
         end(Optional.of("closed"));
     }
 
-    private void run(Step first) {
-        try {
-            apply(first);
-            long nextTick = System.nanoTime() + Timing.TICK_NANOS;
-            while (!closed) {
-                long now = System.nanoTime();
-                if (now - nextTick >= 0) {
-                    nextTick = now + Timing.TICK_NANOS;
-                    executor.tick();
-                    handle(new Event.Clock());
-                }
-                Runnable task = tasks.poll(nextTick - now, TimeUnit.NANOSECONDS);
-                if (task != null && !closed) {
-                    task.run();
-                }
-            }
-        } catch (InterruptedException e) {
-            Thread.currentThread().interrupt();
-        } catch (RuntimeException | Error e) {
-            LOG.error("internal error in the state machine", e);
-            // Without decisions, a guest would wait indefinitely.
-            carryOut(new Action.Exit(Optional.of("internal error: " + e)));
-        } finally {
-            end(Optional.of("closed"));
-            answers.close(Optional.of(STOPPED));
-            replies.close(stopped());
+    private void submit(Runnable task) {
+        tasks.execute(() -> runTask(task));
+    }
+
+    private void requestTick() {
+        if (!tickDue.getAndSet(true)) {
+            submit(() -> {});
         }
+    }
+
+    private void runTask(Runnable task) {
+        if (closed) {
+            return;
+        }
+        if (early != null) {
+            early.add(task);
+            return;
+        }
+        try {
+            // The clock goes first, also when the process resumes before the clock's thread has run.
+            long now = System.nanoTime();
+            if (tickDue.getAndSet(false) || now - tickNanos >= 2 * Timing.TICK_NANOS) {
+                tickNanos = now;
+                executor.tick();
+                handle(new Event.Clock());
+            }
+            if (!closed) {
+                task.run();
+            }
+        } catch (RuntimeException | Error e) {
+            abort(e);
+        }
+        if (closed) {
+            finish();
+        }
+    }
+
+    /// Ends the node, because without decisions a guest would wait indefinitely.
+    private void abort(Throwable cause) {
+        LOG.error("{}: internal error in the state machine", name, cause);
+        try {
+            carryOut(new Action.Exit(Optional.of("internal error: " + cause)));
+        } catch (RuntimeException | Error e) {
+            LOG.error("{}: internal error while stopping", name, e);
+        }
+    }
+
+    private void finish() {
+        ActorThreads.stopTicking(clock);
+        end(Optional.of("closed"));
+        answers.close(Optional.of(STOPPED));
+        replies.close(stopped());
     }
 
     private void handle(Event event) {

@@ -25,7 +25,7 @@ final class RoleHooks implements AutoCloseable {
     private final NodeOptions options;
     private final @Nullable Fence fence;
     private final ExecutorService runner = Executors.newSingleThreadExecutor(
-            Thread.ofPlatform().daemon().name("colo-hook").factory());
+            Thread.ofVirtual().name("colo-hook").factory());
     private final CountDownLatch listening = new CountDownLatch(1);
     private volatile Status.@Nullable Hook last;
 

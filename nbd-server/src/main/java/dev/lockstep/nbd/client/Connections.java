@@ -74,7 +74,8 @@ final class Connections {
         this.options = options;
         this.onFailure = onFailure;
         this.places = new AtomicReferenceArray<>(options.connections());
-        this.watchdog = ConnectionThreads.create("nbd-client watchdog " + options.uri(), options.waitersRead(), this::watch);
+        this.watchdog =
+                ConnectionThreads.create("nbd-client watchdog " + options.uri(), options.waitersRead(), this::watch);
         this.keepers =
                 IntStream.range(0, places.length()).mapToObj(this::keeper).toList();
         try {
