@@ -28,25 +28,36 @@ public final class Signal {
     public boolean await(BooleanSupplier condition, long timeoutNanos) {
         boolean interrupted = false;
         long begin = System.nanoTime();
-        lock.lock();
         try {
-            while (!condition.getAsBoolean()) {
-                long left = timeoutNanos - (System.nanoTime() - begin);
-                if (left <= 0) {
-                    return false;
-                }
+            while (true) {
                 try {
-                    long _ = changed.awaitNanos(left);
+                    return awaitInterruptibly(condition, timeoutNanos - (System.nanoTime() - begin));
                 } catch (InterruptedException _) {
                     interrupted = true;
+                }
+            }
+        } finally {
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
+    }
+
+    /// Waits until a condition holds or the time-out has expired.
+    ///
+    /// @param condition must not block
+    /// @return whether the condition holds
+    public boolean awaitInterruptibly(BooleanSupplier condition, long timeoutNanos) throws InterruptedException {
+        lock.lock();
+        try {
+            for (long left = timeoutNanos; !condition.getAsBoolean(); left = changed.awaitNanos(left)) {
+                if (left <= 0) {
+                    return false;
                 }
             }
             return true;
         } finally {
             lock.unlock();
-            if (interrupted) {
-                Thread.currentThread().interrupt();
-            }
         }
     }
 }

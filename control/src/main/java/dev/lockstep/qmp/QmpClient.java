@@ -28,7 +28,7 @@ import org.jspecify.annotations.Nullable;
 
 /// A connection to a QMP monitor. Thread-safe: each [#execute] waits for its own reply.
 ///
-/// The [Listener] runs on the client's platform thread. It must not block, and in particular must
+/// The [Listener] runs on the client's reading thread. It must not block, and in particular must
 /// not call the same client.
 public final class QmpClient implements AutoCloseable {
     /// Receives events and the loss of the connection.
@@ -67,6 +67,7 @@ public final class QmpClient implements AutoCloseable {
     private final AtomicLong nextId = new AtomicLong();
     private final Map<Long, BlockingQueue<Outcome>> waiting = new ConcurrentHashMap<>();
     private final AtomicReference<@Nullable IOException> end = new AtomicReference<>();
+    private volatile boolean host;
 
     private QmpClient(Address address, ByteChannel channel, Listener listener) {
         this.address = address;
@@ -98,14 +99,25 @@ public final class QmpClient implements AutoCloseable {
     /// Connects and negotiates capabilities, over TLS unless `tls` is null.
     public static QmpClient connect(Address address, Duration timeout, @Nullable ClientTls tls, Listener listener)
             throws IOException, InterruptedException {
+        return connect(address, timeout, tls, null, listener);
+    }
+
+    /// Connects to the monitor of one volume. The connection needs no platform thread.
+    ///
+    /// @param volume selects the volume if the monitor [belongs to a host][#isHost]; null for the monitor itself
+    /// @hidden
+    public static QmpClient connect(
+            Address address, Duration timeout, @Nullable ClientTls tls, @Nullable String volume, Listener listener)
+            throws IOException, InterruptedException {
         SSLEngine engine = tls == null ? null : tls.newEngine(address);
         SocketChannel socket = dial(address, timeout);
         ByteChannel channel = engine == null ? socket : TlsChannel.of(socket, engine);
         QmpClient client = new QmpClient(address, channel, listener);
         // The greeting is awaited as the reply to request 0.
         BlockingQueue<Outcome> greeting = client.expect(client.nextId.getAndIncrement());
-        Thread.ofPlatform().daemon().name("qmp-client-write " + address).start(client::write);
-        Thread.ofPlatform().daemon().name("qmp-client-read " + address).start(client::read);
+        Thread.Builder threads = volume == null ? Thread.ofPlatform().daemon() : Thread.ofVirtual();
+        threads.name("qmp-client-write " + address).start(client::write);
+        threads.name("qmp-client-read " + address).start(client::read);
         boolean usable = false;
         try {
             boolean mayExpectTls = tls == null && address instanceof Address.Tcp;
@@ -115,7 +127,12 @@ public final class QmpClient implements AutoCloseable {
             if (!first.has("QMP")) {
                 throw new IOException(address + " did not send a QMP greeting");
             }
-            client.execute(QmpServer.NEGOTIATE, Json.object(), timeout);
+            client.host = first.path("QMP").path(QmpServer.HAS_VOLUMES).asBoolean();
+            ObjectNode selection = Json.object();
+            if (client.host && volume != null) {
+                selection.put(QmpServer.VOLUME, volume);
+            }
+            client.execute(QmpServer.NEGOTIATE, selection, timeout);
             usable = true;
             return client;
         } finally {
@@ -154,6 +171,13 @@ public final class QmpClient implements AutoCloseable {
     /// Returns the monitor's address.
     public Address address() {
         return address;
+    }
+
+    /// Whether the address is that of a host with many volumes.
+    ///
+    /// @hidden
+    public boolean isHost() {
+        return host;
     }
 
     /// Runs a command and waits for its reply.

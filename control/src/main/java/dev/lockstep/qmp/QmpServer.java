@@ -49,10 +49,19 @@ public final class QmpServer implements AutoCloseable {
     /// disconnected. A pair uses two connections.
     public static final int CONNECTIONS_MAX = 64;
 
+    /// The limit for the monitor of a host, whose peers connect for hundreds of volumes at once.
+    private static final int HOST_CONNECTIONS_MAX = 1024;
+
     /// How long a client may occupy a connection before it completes the TLS handshake.
     private static final Duration TLS_TIMEOUT = Duration.ofSeconds(10);
 
     static final String NEGOTIATE = "qmp_capabilities";
+
+    /// The argument of `qmp_capabilities` that selects a volume.
+    static final String VOLUME = "volume";
+
+    /// The member of the greeting that marks the monitor of a host.
+    static final String HAS_VOLUMES = "volumes";
 
     /// How long closing waits for queued replies, in particular that of `quit`.
     private static final Duration CLOSE_TIMEOUT = Duration.ofMillis(500);
@@ -69,7 +78,12 @@ public final class QmpServer implements AutoCloseable {
 
     /// Built before the first client connects. Loading the JSON classes can take half a second on a
     /// busy host, which would count against a primary's time-out.
-    private final byte[] greeting;
+    private volatile byte[] greeting;
+
+    /// Finds the monitor of a volume; null if this is not the monitor of a host.
+    private volatile @Nullable Volumes volumes;
+
+    private volatile boolean closed;
 
     private final Set<ServerConnection> connections = ConcurrentHashMap.newKeySet();
     private final List<Listener> listeners = new CopyOnWriteArrayList<>();
@@ -83,6 +97,17 @@ public final class QmpServer implements AutoCloseable {
     @FunctionalInterface
     private interface Accepting {
         void next() throws IOException;
+    }
+
+    /// The monitors of the volumes of a host.
+    ///
+    /// @hidden
+    @FunctionalInterface
+    public interface Volumes {
+        /// Returns the monitor of a volume. It does not block.
+        ///
+        /// @throws QmpException if there is no such volume
+        QmpServer monitorOf(String volume) throws QmpException;
     }
 
     /// The version that the greeting and `query-version` report.
@@ -125,6 +150,32 @@ public final class QmpServer implements AutoCloseable {
     /// @hidden
     public void offerTunnel(String name, QmpTunnel.Acceptor acceptor) {
         tunnels.put(name, acceptor);
+    }
+
+    /// Makes this the monitor of a host. A client that passes `volume` to `qmp_capabilities` becomes a client of
+    /// that volume's monitor. Call it before [#listen].
+    ///
+    /// @hidden
+    public void offerVolumes(Volumes offered) {
+        volumes = offered;
+        greeting = greetingLine();
+    }
+
+    @Nullable
+    Volumes volumes() {
+        return volumes;
+    }
+
+    /// Takes over a client of a host's monitor.
+    void adopt(ServerConnection connection) throws QmpException {
+        connections.add(connection);
+        if (closed || connections.size() > CONNECTIONS_MAX) {
+            connections.remove(connection);
+            throw new QmpException(
+                    closed
+                            ? "the volume is being stopped; try again"
+                            : "the volume's monitor already has %d clients".formatted(CONNECTIONS_MAX));
+        }
     }
 
     QmpTunnel.@Nullable Acceptor tunnel(String name) {
@@ -187,6 +238,7 @@ public final class QmpServer implements AutoCloseable {
     /// clients.
     @Override
     public void close() {
+        closed = true;
         listeners.forEach(QmpServer::close);
         try {
             for (ServerConnection connection : connections) {
@@ -256,6 +308,9 @@ public final class QmpServer implements AutoCloseable {
         ObjectNode body = greeting.putObject("QMP");
         body.set("version", versionJson());
         body.putArray("capabilities");
+        if (volumes != null) {
+            body.put(HAS_VOLUMES, true);
+        }
         return Json.line(greeting);
     }
 
@@ -341,10 +396,11 @@ public final class QmpServer implements AutoCloseable {
     }
 
     private boolean isFull(Channel client) throws IOException {
-        if (connections.size() < CONNECTIONS_MAX || evictClient()) {
+        int limit = volumes == null ? CONNECTIONS_MAX : HOST_CONNECTIONS_MAX;
+        if (connections.size() < limit || evictClient()) {
             return false;
         }
-        LOG.warn("rejected a monitor client: {} are already connected", CONNECTIONS_MAX);
+        LOG.warn("rejected a monitor client: {} are already connected", limit);
         client.close();
         return true;
     }

@@ -22,7 +22,9 @@ final class ServerConnection implements Caller {
     /// How long a reply waits for space in the queue of a client that does not read.
     private static final Duration REPLY_TIMEOUT = Duration.ofSeconds(10);
 
-    private final QmpServer server;
+    /// A host's monitor until the client selects a volume.
+    private volatile QmpServer server;
+
     private final ByteChannel channel;
     private final long number;
     private final String description;
@@ -46,9 +48,16 @@ final class ServerConnection implements Caller {
         this.outbox = new MessageWriter(channel);
     }
 
+    /// Starts the connection's threads. A host has connections for each volume, so its threads are virtual. Only a
+    /// client of the host's own monitor, such as a heartbeat, moves to a platform thread after the negotiation.
     void start() {
-        Thread.ofPlatform().daemon().name("qmp-write " + description).start(this::write);
-        Thread.ofPlatform().daemon().name("qmp-read " + description).start(this::read);
+        // A Unix connection blocks in native calls.
+        boolean virtual = server.volumes() != null && !(channel instanceof UnixConnection);
+        Thread.Builder threads =
+                virtual ? Thread.ofVirtual() : Thread.ofPlatform().daemon();
+        boolean _ = outbox.offer(server.greeting());
+        threads.name("qmp-write " + description).start(this::write);
+        threads.name("qmp-read " + description).start(() -> read(new JsonStream(channel, COMMAND_BYTES_MAX)));
     }
 
     /// Returns the connection's sequence number on its server.
@@ -140,11 +149,16 @@ final class ServerConnection implements Caller {
         }
     }
 
-    private void read() {
+    private void read(JsonStream stream) {
+        boolean moved = false;
         try {
-            JsonStream stream = new JsonStream(channel, COMMAND_BYTES_MAX);
-            boolean open = outbox.offer(server.greeting());
+            boolean open = true;
             while (open && tunnel == null) {
+                if (negotiated && Thread.currentThread().isVirtual() && server.volumes() != null) {
+                    Thread.ofPlatform().daemon().name("qmp-read " + description).start(() -> read(stream));
+                    moved = true;
+                    return;
+                }
                 open = answer(stream.next());
             }
             if (tunnel != null) {
@@ -155,7 +169,9 @@ final class ServerConnection implements Caller {
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         } finally {
-            end();
+            if (!moved) {
+                end();
+            }
         }
     }
 
@@ -231,6 +247,9 @@ final class ServerConnection implements Caller {
                                 ? "The capabilities have been negotiated already"
                                 : "Before any other command, '%s' ends the negotiation".formatted(QmpServer.NEGOTIATE));
             }
+            if (negotiation) {
+                selectVolume(request.arguments());
+            }
             JsonNode value = server.run(request, this);
             negotiated = true;
             ObjectNode reply = Json.object();
@@ -243,6 +262,22 @@ final class ServerConnection implements Caller {
         } catch (RuntimeException e) {
             LOG.error("{}: a command failed unexpectedly: {}", description, document, e);
             return error(new QmpException("internal error: " + e));
+        }
+    }
+
+    /// Moves to the monitor of the volume that the arguments name, if any, and removes that argument.
+    private void selectVolume(ObjectNode arguments) throws QmpException {
+        QmpServer host = server;
+        QmpServer.Volumes volumes = host.volumes();
+        JsonNode name = volumes == null ? null : arguments.remove(QmpServer.VOLUME);
+        if (volumes != null && name != null) {
+            QmpServer selected = volumes.monitorOf(name.asText());
+            selected.adopt(this);
+            server = selected;
+            host.forget(this);
+            if (outbox.isClosed()) {
+                selected.forget(this);
+            }
         }
     }
 

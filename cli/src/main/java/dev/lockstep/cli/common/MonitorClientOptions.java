@@ -133,7 +133,19 @@ public abstract class MonitorClientOptions {
     /// Connects to any monitor with the same TLS options, such as that of the server's peer.
     public QmpClient connect(Address monitor, Duration timeout, QmpClient.Listener listener)
             throws IOException, InterruptedException {
-        return QmpClient.connect(monitor, timeout, tls(monitor), listener);
+        QmpClient client = QmpClient.connect(monitor, timeout, tls(monitor), volume(), listener);
+        if (volume() != null && !client.isHost()) {
+            client.close();
+            throw new IOException(
+                    "cannot select the volume '%s': %s is not the monitor of a cluster host; omit --volume"
+                            .formatted(volume(), monitor));
+        }
+        return client;
+    }
+
+    /// Returns the volume to select on the monitor of a host; null for the monitor itself.
+    protected @Nullable String volume() {
+        return null;
     }
 
     /// Returns the TLS settings for a connection to a monitor, or null if it is not encrypted.

@@ -22,6 +22,12 @@ public final class MonitorOption extends MonitorClientOptions {
                     + " 'lockstep colo', 'lockstep vm' and 'lockstep top' also accept NAME as an argument.")
     private @Nullable String pair;
 
+    @Option(
+            names = "--volume",
+            paramLabel = "NAME",
+            description = "Address this volume, if the monitor is that of a cluster host.")
+    private @Nullable String volume;
+
     /// Returns the options for the server that a configuration file describes.
     public static MonitorOption of(ServerConfig file) {
         MonitorOption monitor = new MonitorOption();
@@ -46,6 +52,11 @@ public final class MonitorOption extends MonitorClientOptions {
             expanded[at] = PAIR + "=" + arguments[at];
         }
         return expanded;
+    }
+
+    @Override
+    protected @Nullable String volume() {
+        return volume;
     }
 
     @Override

@@ -54,8 +54,8 @@ public record Peer(NbdUri target, Address monitor, PairTls tls) {
         }
     }
 
-    /// Connects to the peer's monitor.
+    /// Connects to the monitor of the peer's node.
     public QmpClient connect(Duration timeout, QmpClient.Listener listener) throws IOException, InterruptedException {
-        return QmpClient.connect(monitor, timeout, tls.client(monitor), listener);
+        return QmpClient.connect(monitor, timeout, tls.client(monitor), target.export(), listener);
     }
 }

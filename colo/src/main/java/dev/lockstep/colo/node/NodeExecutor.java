@@ -74,7 +74,13 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     ///
     /// @param resources receives what has to be closed
     /// @throws IOException if the node may not start with what it finds
-    NodeExecutor(NodeOptions options, ColoMonitor monitor, PairNodes nodes, StateFile stateFile, Closer resources)
+    NodeExecutor(
+            NodeOptions options,
+            NodeHost.@Nullable Hosting hosting,
+            ColoMonitor monitor,
+            PairNodes nodes,
+            StateFile stateFile,
+            Closer resources)
             throws IOException {
         this.options = options;
         this.monitor = monitor;
@@ -82,11 +88,14 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.stateFile = stateFile;
         resyncRate = options.resyncRate;
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, this::flushPeer);
+        if (hosting != null) {
+            watch.shareEventLoops();
+        }
         peer = resources.add(new PeerConnection(options.ioTimeout, this));
         if (options.peer != null) {
             peer.pointAt(options.peer);
         }
-        exports = new NodeExports(options, monitor, nodes, this::actor);
+        exports = new NodeExports(options, hosting, monitor, nodes, this::actor);
         resources.add(exports::closeTarget);
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
         path = new DataPath(options, host, watch, this::resyncRate);

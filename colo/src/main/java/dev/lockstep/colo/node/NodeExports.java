@@ -7,7 +7,6 @@ import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.PairNodes;
-import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -16,46 +15,56 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.secondary.TargetExports;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.colo.volume.Forwarder;
+import dev.lockstep.colo.volume.HostVolume;
 import dev.lockstep.colo.volume.PrimaryVolume;
+import dev.lockstep.colo.volume.SharedServer;
 import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.colo.volume.Volume;
 import dev.lockstep.colo.volume.VolumeDisk;
 import dev.lockstep.colo.volume.VolumeProtocol;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.export.WriteBuffering;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.MarkedBytes;
 import dev.lockstep.nbd.MetaContext;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The two NBD servers of a node: `--export` for its clients, and `--listen` for its peer and for hosts
+/// The exports of a node on its two NBD servers: `--export` for its clients, and `--listen` for its peer and for hosts
 /// that forward requests.
 ///
 /// In `sync` and `checkpoint` mode, the clients of a node that chooses its role use a [Volume], and keep
 /// their connections through role changes. All other clients use the graph's edge directly.
-final class NodeExports {
+final class NodeExports implements HostVolume.Replica {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final NodeOptions options;
+    private final boolean hosted;
     private final Daemon daemon;
     private final PairNodes nodes;
     private final Supplier<Actor> actor;
     private final TargetExports target;
     private final ClientServer clients;
-    private final @Nullable NbdServer targetServer;
+    private final @Nullable SharedServer peers;
+    private final @Nullable HostVolume shared;
     private final @Nullable Volume volume;
     private final @Nullable Forwarder forwarder;
     private final VolumeProtocol protocol;
+
+    /// Guards the entries of the monitor's export table.
+    private final ReentrantLock listing = new ReentrantLock();
 
     /// The disks of the current path.
     private volatile List<VolumeDisk> disks = List.of();
@@ -64,32 +73,46 @@ final class NodeExports {
     private volatile @Nullable PrimaryVolume primary;
     private volatile boolean hasPath;
 
-    NodeExports(NodeOptions options, ColoMonitor monitor, PairNodes nodes, Supplier<Actor> actor) {
+    /// @param hosting null if the node has listeners of its own
+    NodeExports(
+            NodeOptions options,
+            NodeHost.@Nullable Hosting hosting,
+            ColoMonitor monitor,
+            PairNodes nodes,
+            Supplier<Actor> actor) {
         this.options = options;
         this.daemon = monitor.daemon();
         this.nodes = nodes;
         this.actor = actor;
         target = new TargetExports(options.name);
-        clients = new ClientServer(options.export, options.tls, this::refusal);
-        protocol = new VolumeProtocol(options.name, () -> primary);
-        if (options.settings.negotiates() && options.settings.mode().mode() != Mode.COLO) {
-            volume = new Volume(clients, options.clientTimeoutNanos, this::waitingFor, () -> list(edge));
-            forwarder = new Forwarder(
-                    volume,
-                    options.peer != null
-                            ? List.of(options.peer)
-                            : options.settings.members().members().stream()
-                                    .map(it -> Peer.of(it, options.name, options.tls))
-                                    .toList(),
-                    options.primaryFollowsWriter);
-            monitor.register(protocol.commands());
+        protocol = new VolumeProtocol(
+                options.name, () -> primary, () -> actor.get().node().membership());
+        hosted = hosting != null;
+        if (hosting != null) {
+            shared = hosting.volume();
+            clients = shared.clients();
+            peers = hosting.peers();
         } else {
-            volume = null;
-            forwarder = null;
+            SharedServer server = SharedServer.forOneVolume(options.export, options.tls);
+            shared = options.settings.negotiates() && options.settings.mode().mode() != Mode.COLO
+                    ? new HostVolume(
+                            options.name,
+                            options.settings.members().self().orElse(""),
+                            server,
+                            options.tls,
+                            options.clientTimeoutNanos)
+                    : null;
+            clients = shared == null ? new ClientServer(server, options.name, this::refusal) : shared.clients();
+            peers = options.listen == null ? null : SharedServer.forOneVolume(options.listen, options.tls);
         }
-        targetServer = options.listen == null
-                ? null
-                : NbdServer.start(new Listened(), options.tls.serverOptions(options.listen));
+        volume = shared == null ? null : shared.volume();
+        forwarder = shared == null ? null : shared.forwarder();
+        if (shared != null) {
+            monitor.register(protocol.commands());
+        }
+        if (peers != null) {
+            peers.add(options.name, new Listened());
+        }
     }
 
     /// The exports of `--listen`.
@@ -112,7 +135,13 @@ final class NodeExports {
     }
 
     NbdServer targetServer() {
-        return Objects.requireNonNull(targetServer);
+        return Objects.requireNonNull(peers).server();
+    }
+
+    /// Accepts replicated and forwarded requests, and returns the address that a primary replicates to.
+    NbdUri listenForPeers() throws IOException {
+        Address _ = Objects.requireNonNull(peers).listen();
+        return peers.uri(options.name);
     }
 
     ClientServer clients() {
@@ -127,10 +156,12 @@ final class NodeExports {
 
     /// Accepts clients, and begins to look for the primary.
     void listen() throws IOException {
-        clients.listen();
-        if (forwarder != null) {
-            forwarder.start();
+        if (shared != null) {
+            shared.setReplica(this);
+            shared.forwarder().addCandidates(options.peer == null ? List.of() : List.of(options.peer));
+            shared.forwarder().addMembers(options.members());
         }
+        clients.listen();
     }
 
     /// Also exports a disk of the volume as a vhost-user-blk device.
@@ -167,22 +198,50 @@ final class NodeExports {
         }
         disks = List.copyOf(windows);
         edge = served;
-        if (volume == null) {
+        if (shared == null) {
             clients.offer(direct);
-            list(served);
         } else {
-            volume.offer(disks.stream().map(VolumeDisk::describe).toList());
+
+            // The disk of a replica that joins a volume in use may be smaller than the primary's.
+            if (shared.forwarder().primary().isEmpty()) {
+                offerDisks(shared.volume());
+            }
         }
+        list(served);
         hasPath = true;
+    }
+
+    private void offerDisks(Volume served) {
+        served.offer(disks.stream().map(VolumeDisk::describe).toList());
+    }
+
+    @Override
+    public void exportsChanged() {
+        list(edge);
+    }
+
+    @Override
+    public long clientTimeoutNanos() {
+        return options.clientTimeoutNanos;
+    }
+
+    @Override
+    public boolean takesPrimaryRole() {
+        return options.primaryFollowsWriter;
     }
 
     /// Shows the clients' exports in the monitor's queries.
     private void list(@Nullable Gate served) {
-        for (Export export : clients.list()) {
-            daemon.unlist(export.name());
-            if (served != null) {
-                daemon.list(export.name(), served, export);
+        listing.lock();
+        try {
+            for (Export export : clients.list()) {
+                daemon.unlist(export.name());
+                if (served != null) {
+                    daemon.list(export.name(), served, export);
+                }
             }
+        } finally {
+            listing.unlock();
         }
     }
 
@@ -201,19 +260,29 @@ final class NodeExports {
         }
         PrimaryVolume current = primary;
         forwarder.setEnabled(node.role() == Role.SECONDARY);
+        node.name().ifPresent(volume::setHost);
+        node.membership().ifPresent(record -> forwarder.follow(record.version(), record.members()));
         boolean isPrimary = hasPath && node.role() == Role.PRIMARY && node.state() != State.FAILED;
-        if (current != null && !isPrimary) {
-            primary = null;
-            current.close();
-            volume.endRoute(current);
-        } else if (isPrimary && node.durableIdentity().isPresent() && (current != null || isServing(node))) {
+        if (!isPrimary) {
+            endRoute(volume);
+        } else if (node.durableIdentity().isPresent() && (current != null || isServing(node))) {
             if (current == null) {
                 current = new PrimaryVolume(options.name, disks, actor.get(), targetServer());
                 primary = current;
+                offerDisks(volume);
             }
             volume.useRoute(current, node.durableIdentity().get(), node.owner(), System.nanoTime());
             current.update();
             protocol.stateChanged();
+        }
+    }
+
+    private void endRoute(Volume routed) {
+        PrimaryVolume current = primary;
+        if (current != null) {
+            primary = null;
+            current.close();
+            routed.endRoute(current);
         }
     }
 
@@ -240,8 +309,8 @@ final class NodeExports {
         }
     }
 
-    /// Returns why a new client is refused. It runs on an event loop.
-    private Optional<String> refusal() {
+    @Override
+    public Optional<String> refusal() {
         ReplicaState node = actor.get().node();
         if (forwarder != null) {
             return node.role() == Role.SECONDARY && forwarder.isUnsupported()
@@ -254,9 +323,8 @@ final class NodeExports {
                 : Optional.of("this node is changing its role or its disk's size; try again");
     }
 
-    /// Describes what keeps the volume from serving; null if it can serve.
-    @Nullable
-    String waitingFor() {
+    @Override
+    public @Nullable String waitingFor() {
         ReplicaState node = actor.get().node();
         if (node.role() == Role.SECONDARY) {
             return forwarder == null ? null : forwarder.waitingFor();
@@ -269,26 +337,28 @@ final class NodeExports {
         return node.state() == State.WAITING ? "the secondary to join" : null;
     }
 
-    /// Disconnects all clients.
+    /// Disconnects all clients. Those of a [NodeHost] stay, and their requests are forwarded from now on.
     ///
     /// @param failRequests fails the requests that wait in the data path. Their clients are gone by then,
     ///     so they see a lost connection and no I/O error
     void closeClients(Runnable failRequests) {
-        if (targetServer != null) {
-            targetServer.hangUp();
+        if (peers != null) {
+            peers.hangUp(options.name);
         }
-        clients.close(() -> {
-            if (volume != null && forwarder != null) {
-                volume.close();
-                forwarder.close();
-            }
+        if (shared == null) {
+            clients.close(failRequests);
+        } else if (!hosted) {
+            shared.close(failRequests);
+        } else {
+            endRoute(shared.volume());
+            shared.forward();
             failRequests.run();
-        });
+        }
     }
 
     void closeTarget() {
-        if (targetServer != null) {
-            targetServer.closeNow();
+        if (peers != null) {
+            peers.remove(options.name);
         }
     }
 }

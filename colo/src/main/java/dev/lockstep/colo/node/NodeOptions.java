@@ -133,6 +133,11 @@ public final class NodeOptions {
         return new Builder(name, disks);
     }
 
+    /// Returns the configured members; none for a pair.
+    List<Member> members() {
+        return settings.members().self().isPresent() ? settings.members().members() : List.of();
+    }
+
     private static <T> T required(@Nullable T value, String option) {
         if (value == null) {
             throw new IllegalArgumentException(option + " is required");

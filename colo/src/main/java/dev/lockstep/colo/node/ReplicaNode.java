@@ -76,7 +76,7 @@ public final class ReplicaNode implements Side {
     /// Whether the node is being stopped on request, so that its end is no failure.
     private volatile boolean closing;
 
-    private ReplicaNode(NodeOptions options, Closer resources) throws IOException {
+    private ReplicaNode(NodeOptions options, NodeHost.@Nullable Hosting hosting, Closer resources) throws IOException {
         this.options = options;
         this.resources = resources;
         monitorAddress = options.monitor;
@@ -93,7 +93,7 @@ public final class ReplicaNode implements Side {
                 disks.close();
             }
         });
-        executor = new NodeExecutor(options, monitor, nodes, stateFile, resources);
+        executor = new NodeExecutor(options, hosting, monitor, nodes, stateFile, resources);
         actor = resources.add(executor.actor());
         peerRequests = new PeerRequests(options, executor, nodes);
         if (options.listen != null) {
@@ -123,11 +123,17 @@ public final class ReplicaNode implements Side {
     ///
     /// @hidden
     public static <T> T start(NodeOptions options, Wrapper<T> wrapper) throws IOException, InterruptedException {
+        return start(options, null, wrapper);
+    }
+
+    /// @param hosting null for a node with listeners of its own
+    static <T> T start(NodeOptions options, NodeHost.@Nullable Hosting hosting, Wrapper<T> wrapper)
+            throws IOException, InterruptedException {
         Closer resources = new Closer();
         try {
-            ReplicaNode node = new ReplicaNode(options, resources);
+            ReplicaNode node = new ReplicaNode(options, hosting, resources);
             T wrapped = wrapper.wrap(node);
-            node.listen();
+            node.listen(hosting != null);
             return wrapped;
         } catch (IOException | InterruptedException | RuntimeException e) {
             try {
@@ -139,18 +145,23 @@ public final class ReplicaNode implements Side {
         }
     }
 
-    private void listen() throws IOException, InterruptedException {
+    private void listen(boolean hosted) throws IOException, InterruptedException {
         NodeExports exports = executor.exports();
         if (options.listen != null) {
-            targetExport = new NbdUri(
-                    exports.targetServer().listen(options.listen), options.name, options.tls.uri(options.listen));
+            targetExport = exports.listenForPeers();
         }
-        monitorAddress = monitor.listen(options.monitor, options.tls);
+        if (!hosted) {
+            monitorAddress = monitor.listen(options.monitor, options.tls);
+        }
         // A taken address is found before a join changes what the peer has stored.
         exports.listen();
         actor.start();
         executor.awaitReady();
         executor.reporter().enableHooks();
+    }
+
+    ColoMonitor monitor() {
+        return monitor;
     }
 
     /// Returns the address that a primary replicates to, with the port that was chosen.

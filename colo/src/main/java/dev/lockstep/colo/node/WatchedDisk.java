@@ -46,6 +46,7 @@ final class WatchedDisk {
     private final BufferPool buffers = new BufferPool();
     private volatile Failure lastFailure = Failure.NO_RANGE;
     private volatile boolean hasSuccessor;
+    private volatile boolean sharesEventLoops;
 
     /// @param abandonsReads whether reads can be abandoned, which costs each blocking read one copy
     /// @param flushPeer flushes the secondary's disk, and posts the event for a failure before it returns
@@ -59,6 +60,11 @@ final class WatchedDisk {
     /// Sets whether a failure would move the primary role to the peer.
     void setHasSuccessor(boolean hasSuccessor) {
         this.hasSuccessor = hasSuccessor;
+    }
+
+    /// Keeps all writes off the event loops, because a write that hangs there would stop other volumes.
+    void shareEventLoops() {
+        sharesEventLoops = true;
     }
 
     /// Reports the I/O that has exceeded the time-out since the last call. It does not block.
@@ -286,7 +292,7 @@ final class WatchedDisk {
 
         @Override
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            if (hasSuccessor || abandoned) {
+            if (hasSuccessor || sharesEventLoops || abandoned) {
                 return false;
             }
             Failure range = new Failure(offset, source.remaining(), true);

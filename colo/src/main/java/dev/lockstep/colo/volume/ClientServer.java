@@ -2,13 +2,11 @@ package dev.lockstep.colo.volume;
 
 import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.PairTls;
 import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
-import dev.lockstep.nbd.server.NbdServer;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
@@ -18,7 +16,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// The NBD server of a host's clients. It knows its connections, so that it can count and end them.
+/// The exports of one volume for a host's clients. It knows its connections, so that it can count and end them.
 ///
 /// @hidden
 public final class ClientServer implements Exports {
@@ -29,23 +27,23 @@ public final class ClientServer implements Exports {
         VolumeClient open(Export export);
     }
 
-    private final PairTls tls;
+    private final String volume;
     private final Supplier<Optional<String>> refusal;
-    private final NbdServer server;
+    private final SharedServer server;
     private final Set<Runnable> connections = ConcurrentHashMap.newKeySet();
     private final List<VhostUserServer> devices = new CopyOnWriteArrayList<>();
-    private volatile Address address;
+
     private volatile Exports offered = Exports.of();
     private volatile @Nullable Sessions sessions;
 
-    /// Creates a server that does not listen yet.
+    /// Adds a volume without exports to a server.
     ///
     /// @param refusal returns why new clients are refused at present; it runs on an event loop
-    public ClientServer(Address address, PairTls tls, Supplier<Optional<String>> refusal) {
-        this.address = address;
-        this.tls = tls;
+    public ClientServer(SharedServer server, String volume, Supplier<Optional<String>> refusal) {
+        this.server = server;
+        this.volume = volume;
         this.refusal = refusal;
-        server = NbdServer.start(this, tls.serverOptions(address));
+        server.add(volume, this);
     }
 
     /// Sets the exports that new clients get. All connections use the export's root.
@@ -66,15 +64,12 @@ public final class ClientServer implements Exports {
     }
 
     public void listen() throws IOException {
-        address = server.listen(address);
+        Address _ = server.listen();
     }
 
     /// Returns the URI of each disk, with the port that was chosen.
     public List<NbdUri> uris() {
-        Address bound = address;
-        return list().stream()
-                .map(export -> new NbdUri(bound, export.name(), tls.uri(bound)))
-                .toList();
+        return list().stream().map(export -> server.uri(export.name())).toList();
     }
 
     /// Returns the number of connections that use an export.
@@ -116,14 +111,14 @@ public final class ClientServer implements Exports {
         });
     }
 
-    /// Stops listening and ends all connections.
+    /// Leaves the server and ends all connections.
     ///
     /// @param failRequests fails the requests that are waiting, after their clients are gone
     public void close(Runnable failRequests) {
         devices.forEach(VhostUserServer::hangUp);
-        server.hangUp();
+        server.hangUp(volume);
         failRequests.run();
-        server.closeNow();
+        server.remove(volume);
         try {
             for (VhostUserServer device : devices) {
                 device.close();

@@ -1,8 +1,10 @@
 package dev.lockstep.colo.volume;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.ErrorClass;
@@ -18,16 +20,19 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BooleanSupplier;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Finds the primary among other hosts, and keeps a [Volume] routed to it.
 ///
-/// One thread per candidate polls its monitor. The poll is also the heartbeat of the route: when the
-/// primary stops answering or serving, the route's connections are closed, so that its requests wait for
-/// the next route. Without a route, a candidate delays its reply until it serves.
+/// The candidates follow the membership that the local node or any candidate reports. One thread per candidate polls
+/// its monitor. The poll is also the heartbeat of the route: when the primary stops answering or serving, the route's
+/// connections are closed, so that its requests wait for the next route. Without a route, a candidate delays its reply
+/// until it serves.
 ///
 /// @hidden
 public final class Forwarder implements AutoCloseable {
@@ -39,12 +44,17 @@ public final class Forwarder implements AutoCloseable {
 
     private final Volume volume;
     private final String pair;
-    private final boolean takesPrimaryRole;
-    private final List<Candidate> candidates;
+    private final PairTls tls;
+    private final BooleanSupplier takesPrimaryRole;
     private final Signal wake = new Signal();
 
-    /// Guards: changes of route and enabled. It is never held across I/O.
+    /// Guards: changes of route, enabled, candidates and membersVersion. It is never held across I/O.
     private final ReentrantLock lock = new ReentrantLock();
+
+    private volatile List<Candidate> candidates = List.of();
+
+    /// The version of the membership that the candidates follow; -1 before the first.
+    private volatile long membersVersion = -1;
 
     private volatile @Nullable RemoteRoute route;
     private volatile boolean enabled;
@@ -54,17 +64,70 @@ public final class Forwarder implements AutoCloseable {
     private final AtomicLong pollRequests = new AtomicLong();
 
     /// @param takesPrimaryRole whether the primary is asked to switch over when this host acquires the volume
-    public Forwarder(Volume volume, List<Peer> peers, boolean takesPrimaryRole) {
+    Forwarder(String pair, Volume volume, PairTls tls, BooleanSupplier takesPrimaryRole) {
+        this.pair = pair;
         this.volume = volume;
+        this.tls = tls;
         this.takesPrimaryRole = takesPrimaryRole;
-        pair = peers.getFirst().target().export();
-        candidates = peers.stream().map(Candidate::new).toList();
         volume.onWait(this::pollSoon);
     }
 
-    public void start() {
-        candidates.forEach(
-                candidate -> Thread.ofPlatform().daemon().name("colo-forwarder").start(candidate::run));
+    /// Also looks for the primary on these nodes, until a newer membership leaves them out. It does not block.
+    public void addCandidates(List<Peer> peers) {
+        lock.lock();
+        try {
+            for (Peer peer : peers) {
+                if (!closed
+                        && candidates.stream().noneMatch(it -> it.peer.monitor().equals(peer.monitor()))) {
+                    Candidate added = new Candidate(peer);
+                    candidates =
+                            Stream.concat(candidates.stream(), Stream.of(added)).toList();
+                    Thread.ofVirtual().name("colo-forwarder").start(added::run);
+                }
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Also looks for the primary on these members, other than this host. It does not block.
+    public void addMembers(List<Member> members) {
+        addCandidates(peers(members));
+    }
+
+    private List<Peer> peers(List<Member> members) {
+        return members.stream()
+                .filter(member -> !member.name().equals(volume.host()))
+                .map(member -> Peer.of(member, pair, tls))
+                .toList();
+    }
+
+    /// Makes the members the only candidates, unless a membership as new is known. The node that requests go to
+    /// remains a candidate, because it may have been given under another address. It does not block.
+    public void follow(long version, List<Member> members) {
+        if (version <= membersVersion) {
+            return;
+        }
+        List<Peer> peers = peers(members);
+        List<Candidate> dropped;
+        lock.lock();
+        try {
+            if (version <= membersVersion) {
+                return;
+            }
+            membersVersion = version;
+            RemoteRoute current = route;
+            dropped = candidates.stream()
+                    .filter(it -> !peers.contains(it.peer)
+                            && (current == null || !current.peer().equals(it.peer)))
+                    .toList();
+            candidates = candidates.stream().filter(it -> !dropped.contains(it)).toList();
+            addCandidates(peers);
+        } finally {
+            lock.unlock();
+        }
+        dropped.forEach(Candidate::disconnect);
+        wake.signal();
     }
 
     /// Sets whether the volume is routed to other hosts. It does not block.
@@ -84,7 +147,7 @@ public final class Forwarder implements AutoCloseable {
 
     /// Whether a candidate runs a release that does not accept forwarded requests.
     public boolean isUnsupported() {
-        return candidates.stream().allMatch(candidate -> candidate.unsupported);
+        return !candidates.isEmpty() && candidates.stream().allMatch(candidate -> candidate.unsupported);
     }
 
     /// Returns the primary that requests go to; empty if there is none.
@@ -156,9 +219,13 @@ public final class Forwarder implements AutoCloseable {
             return peer.monitor() + " " + condition;
         }
 
+        private boolean isWanted() {
+            return !closed && candidates.contains(this);
+        }
+
         private void run() {
             boolean idle = false;
-            while (!closed) {
+            while (isWanted()) {
                 long seen = pollRequests.get();
                 long begin = System.nanoTime();
                 boolean awaits = needsRoute();
@@ -208,7 +275,11 @@ public final class Forwarder implements AutoCloseable {
                 condition = !name.equals(pair)
                         ? "belongs to the pair '%s'".formatted(name)
                         : offer.isEmpty() ? "is not serving" : "has an outdated disk";
-                return offer.filter(_ -> name.equals(pair));
+                if (!name.equals(pair)) {
+                    return Optional.empty();
+                }
+                VolumeProtocol.decodeMembers(reply).ifPresent(it -> follow(it.version(), it.members()));
+                return offer;
             } catch (QmpException e) {
                 unsupported = e.errorClass() == ErrorClass.COMMAND_NOT_FOUND;
                 condition = unsupported ? "does not accept forwarded requests" : "failed: " + e.description();
@@ -226,7 +297,7 @@ public final class Forwarder implements AutoCloseable {
                 RemoteRoute current = route;
                 boolean ours = current != null && current.peer().equals(peer);
                 Optional<VolumeProtocol.Offer> usable =
-                        offered.filter(it -> enabled && !volume.isSuperseded(it.identity()));
+                        offered.filter(it -> enabled && isWanted() && !volume.isSuperseded(it.identity()));
                 if (usable.isEmpty()) {
                     if (ours) {
                         endRoute(current);
@@ -240,7 +311,7 @@ public final class Forwarder implements AutoCloseable {
                 }
                 if (current == null || !current.token().equals(offer.token())) {
                     endRoute(current);
-                    current = new RemoteRoute(this, offer, takesPrimaryRole);
+                    current = new RemoteRoute(this, offer, takesPrimaryRole.getAsBoolean());
                     route = current;
                     volume.offer(offer.disks());
                     LOG.info("{}: requests are forwarded to {}", pair, peer.monitor());

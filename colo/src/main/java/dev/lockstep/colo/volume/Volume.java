@@ -10,6 +10,7 @@ import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.client.UnflushedWrites;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -19,6 +20,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
@@ -62,7 +64,7 @@ public final class Volume implements AutoCloseable {
     /// @param writeOrder orders their overlapping writes
     record SharedDisk(RangeLock writeOrder, UnflushedWrites unflushed) {}
 
-    private final long timeoutNanos;
+    private final LongSupplier timeoutNanos;
     private final ClientServer server;
     private final Supplier<@Nullable String> waitingFor;
     private final Runnable exportsChanged;
@@ -87,18 +89,40 @@ public final class Volume implements AutoCloseable {
     /// The connections that own the volume or are about to acquire it; null if there are none.
     private volatile @Nullable ClientGroup group;
 
+    private volatile String host;
     private volatile Runnable waitListener = () -> {};
     private volatile boolean closed;
 
+    /// @param host the member name of this host; empty if it has none
     /// @param timeoutNanos how long a request waits for a route
     /// @param waitingFor describes what keeps the volume from serving, for error messages
     /// @param exportsChanged runs after the server has been given new exports
-    public Volume(
-            ClientServer server, long timeoutNanos, Supplier<@Nullable String> waitingFor, Runnable exportsChanged) {
+    Volume(
+            String host,
+            ClientServer server,
+            LongSupplier timeoutNanos,
+            Supplier<@Nullable String> waitingFor,
+            Runnable exportsChanged) {
+        this.host = host;
         this.server = server;
         this.timeoutNanos = timeoutNanos;
         this.waitingFor = waitingFor;
         this.exportsChanged = exportsChanged;
+    }
+
+    /// Returns the member name of this host; empty if it has none.
+    public String host() {
+        return host;
+    }
+
+    /// Sets the member name of this host, which a pair has only after it has gained a membership record.
+    public void setHost(String name) {
+        host = name;
+    }
+
+    /// Waits until requests have a route, and returns whether they do.
+    boolean awaitRoute(Duration timeout) throws InterruptedException {
+        return routeChanged.awaitInterruptibly(() -> binding != null || closed, timeout.toNanos()) && !closed;
     }
 
     /// Sets the disks that new clients see. Connected clients keep the size that they were given.
@@ -354,14 +378,14 @@ public final class Volume implements AutoCloseable {
             if (closed || client.isClosed()) {
                 throw new BlockException(Kind.GONE, "%s: the client was disconnected".formatted(client.description()));
             }
-            long left = timeoutNanos - (System.nanoTime() - beginNanos);
+            long left = timeoutNanos.getAsLong() - (System.nanoTime() - beginNanos);
             if (left <= 0) {
                 throw new BlockException(
                         Kind.TIMEOUT,
                         "%s: no node could serve the request for %d s; it waited for %s"
                                 .formatted(
                                         client.description(),
-                                        TimeUnit.NANOSECONDS.toSeconds(timeoutNanos),
+                                        TimeUnit.NANOSECONDS.toSeconds(timeoutNanos.getAsLong()),
                                         Objects.requireNonNullElse(waitingFor.get(), "the primary")));
             }
             if (current != null) {

@@ -7,6 +7,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.LinkJson;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Timing;
@@ -33,6 +35,9 @@ public final class VolumeProtocol {
     /// How long a host counts as having clients after its last query.
     private static final long CLIENTS_NANOS = TimeUnit.SECONDS.toNanos(2);
 
+    /// Bounds the candidates that a peer can name.
+    private static final int MEMBERS_MAX = 16;
+
     /// What a primary offers.
     ///
     /// @param token names the exports for reads; it changes with the generation, and when the disks are resized
@@ -43,6 +48,9 @@ public final class VolumeProtocol {
             Identity identity,
             Optional<Ownership> owner,
             List<VolumeDisk.Description> disks) {}
+
+    /// The members that a node knows.
+    record Members(long version, List<Member> members) {}
 
     private record Query(
             @Argument("Whether the host that asks has clients.")
@@ -63,11 +71,14 @@ public final class VolumeProtocol {
 
     private final String pair;
     private final Supplier<@Nullable PrimaryVolume> primary;
+    private final Supplier<Optional<Membership>> membership;
     private final Signal changed = new Signal();
     private volatile long clientsSeenNanos = System.nanoTime() - CLIENTS_NANOS;
 
     /// @param primary supplies the node's volume, or null while the node is not a serving primary
-    public VolumeProtocol(String pair, Supplier<@Nullable PrimaryVolume> primary) {
+    public VolumeProtocol(
+            String pair, Supplier<@Nullable PrimaryVolume> primary, Supplier<Optional<Membership>> membership) {
+        this.membership = membership;
         this.pair = pair;
         this.primary = primary;
     }
@@ -105,6 +116,14 @@ public final class VolumeProtocol {
         }
         Offer offer = offer();
         ObjectNode json = Json.object().put("pair", pair).put("serving", offer != null);
+        membership.get().ifPresent(record -> {
+            ArrayNode members = json.put("members-version", record.version()).putArray("members");
+            record.members()
+                    .forEach(it -> members.addObject()
+                            .put("name", it.name())
+                            .put("listen", it.listen())
+                            .put("monitor", it.monitor()));
+        });
         if (offer != null) {
             json.put("token", offer.token().toString()).set("identity", LinkJson.encode(offer.identity()));
             offer.writeToken().ifPresent(token -> json.put("write-token", token.toString()));
@@ -142,6 +161,24 @@ public final class VolumeProtocol {
             }
             throw e;
         }
+    }
+
+    /// Reads the members from the return value of `colo-query-volume`; empty for a pair.
+    static Optional<Members> decodeMembers(JsonNode json) throws QmpException {
+        if (!json.has("members")) {
+            return Optional.empty();
+        }
+        List<Member> members = new ArrayList<>();
+        for (JsonNode it : json.get("members")) {
+            members.add(new Member(
+                    LinkJson.member(it, "name").asText(),
+                    LinkJson.member(it, "listen").asText(),
+                    LinkJson.member(it, "monitor").asText()));
+        }
+        if (members.size() > MEMBERS_MAX) {
+            throw new QmpException("a volume cannot have %d members".formatted(members.size()));
+        }
+        return Optional.of(new Members(LinkJson.integer(json, "members-version"), members));
     }
 
     /// Reads the return value of `colo-query-volume`; empty if the node does not serve.

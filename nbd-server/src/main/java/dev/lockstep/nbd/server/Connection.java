@@ -8,9 +8,9 @@ import dev.lockstep.nbd.server.transmission.Receiver;
 import dev.lockstep.nbd.server.transmission.TransmissionHandler;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelFuture;
+import io.netty.channel.EventLoop;
 import io.netty.channel.socket.DuplexChannel;
 import io.netty.handler.ssl.SslHandler;
-import io.netty.util.concurrent.Future;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.concurrent.CountDownLatch;
@@ -129,20 +129,8 @@ final class Connection implements Client {
         return channel.close();
     }
 
-    /// Closes immediately if the connection uses `unwanted`. Must not be called on the event loop. The check runs
-    /// on the loop, so it also catches a handshake that is just opening that export.
-    ///
-    /// @return whether the connection was closed
-    boolean closeIfUsing(Export unwanted) throws InterruptedException {
-        Future<Boolean> answer = channel.eventLoop().submit(() -> {
-            boolean using = unwanted.equals(export);
-            if (using) {
-                channel.close();
-            }
-            return using;
-        });
-        answer.await();
-        return answer.isSuccess() && answer.getNow();
+    EventLoop loop() {
+        return channel.eventLoop();
     }
 
     @Override

@@ -12,6 +12,7 @@ import io.netty.channel.ChannelFuture;
 import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.ChannelInitializer;
+import io.netty.channel.EventLoop;
 import io.netty.channel.epoll.EpollSocketChannel;
 import java.io.IOException;
 import java.net.InetSocketAddress;
@@ -27,6 +28,7 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -235,20 +237,41 @@ public final class NbdServer implements AutoCloseable {
     ///
     /// This blocks while the device does not complete a request; fail its gate first in that case.
     public void closeConnections(Export export) throws InterruptedException {
-        for (Connection connection : disconnectClientsOf(export)) {
+        closeConnectionsIf(export::equals);
+    }
+
+    /// Does [#closeConnections] for all exports that match.
+    ///
+    /// @hidden
+    public void closeConnectionsIf(Predicate<Export> unwanted) throws InterruptedException {
+        for (Connection connection : disconnectClientsOf(unwanted)) {
             connection.awaitEnd();
         }
     }
 
     /// Closes every connection that uses `export`, without waiting for their requests, which get no reply.
     public void hangUp(Export export) throws InterruptedException {
-        List<Connection> _ = disconnectClientsOf(export);
+        hangUpIf(export::equals);
     }
 
-    private List<Connection> disconnectClientsOf(Export export) throws InterruptedException {
+    /// Does [#hangUp(Export)] for all exports that match.
+    ///
+    /// @hidden
+    public void hangUpIf(Predicate<Export> unwanted) throws InterruptedException {
+        List<Connection> _ = disconnectClientsOf(unwanted);
+    }
+
+    private List<Connection> disconnectClientsOf(Predicate<Export> unwanted) throws InterruptedException {
+        // A handshake that is just opening such an export has recorded it when its loop runs the next task.
+        for (EventLoop loop :
+                connections.stream().map(Connection::loop).distinct().toList()) {
+            loop.submit(() -> {}).await();
+        }
         List<Connection> closed = new ArrayList<>();
         for (Connection connection : connections) {
-            if (connection.closeIfUsing(export)) {
+            Export used = connection.export();
+            if (used != null && unwanted.test(used)) {
+                connection.close().await();
                 closed.add(connection);
             }
         }

@@ -1,0 +1,299 @@
+package dev.lockstep.colo.node;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.OptionRules;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.volume.HostVolume;
+import dev.lockstep.colo.volume.SharedServer;
+import dev.lockstep.colo.volume.VhostUserSocket;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.BuildVersion;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Queue;
+import java.util.SortedSet;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+
+/// Runs any number of volumes in one process, behind one client socket, one replication listener and one monitor.
+///
+/// Each volume is an export of its name. It either has a replica on this host or is only attached, and its clients keep
+/// their connections when that changes. A client of the monitor selects a volume when it connects. All methods may be
+/// called from any thread. Operations on different volumes do not wait for each other.
+///
+/// @hidden
+public final class NodeHost implements AutoCloseable {
+    /// The configuration of a host.
+    ///
+    /// @param name the host's name as a member of its volumes
+    /// @param export the address for clients
+    /// @param listen the address for replicated and forwarded requests, as other hosts use it
+    /// @param monitor the address of the monitor, as other hosts use it
+    /// @param insecure whether addresses that other hosts can reach are allowed without TLS
+    public record Options(
+            String name,
+            Address export,
+            Address listen,
+            Address monitor,
+            PairTls tls,
+            boolean insecure,
+            ArbiterOptions arbiter) {
+        public Options {
+            OptionRules.checkPrivate("--listen", listen, insecure || tls.isOn());
+            OptionRules.checkPrivate("--monitor", monitor, insecure || tls.isOn());
+        }
+    }
+
+    /// What a replica uses instead of listeners of its own.
+    record Hosting(HostVolume volume, SharedServer peers) {}
+
+    private final Options options;
+    private final SharedServer clients;
+    private final SharedServer peers;
+    private final QmpServer monitor = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
+    private final Map<String, HostedVolume> volumes = new ConcurrentHashMap<>();
+    private volatile Address listenAddress;
+    private volatile Address monitorAddress;
+    private volatile boolean closed;
+
+    private NodeHost(Options options) {
+        this.options = options;
+        listenAddress = options.listen();
+        monitorAddress = options.monitor();
+        clients = SharedServer.forHost(options.export(), options.tls());
+        peers = SharedServer.forHost(options.listen(), options.tls());
+        monitor.offerVolumes(volume -> require(volume).monitor());
+        Command.query("query-volumes", "Returns `colo-status` of each volume on this host.", _ -> statuses())
+                .register(monitor);
+    }
+
+    /// Starts a host without volumes. It does not contact the arbiter.
+    ///
+    /// @throws IOException if an address cannot be bound, or the TLS credentials cannot be read
+    public static NodeHost start(Options options) throws IOException {
+        options.tls().check();
+        NodeHost host = new NodeHost(options);
+        try {
+            host.listen();
+            return host;
+        } catch (IOException | RuntimeException e) {
+            host.closeListeners();
+            throw e;
+        }
+    }
+
+    private void listen() throws IOException {
+        Address _ = clients.listen();
+        listenAddress = peers.listen();
+        monitorAddress = monitor.listen(options.monitor(), options.tls().server(options.monitor()));
+    }
+
+    /// Returns this host as a member, with the ports that were chosen.
+    public Member member() {
+        return new Member(options.name(), listenAddress.toString(), monitorAddress.toString());
+    }
+
+    /// Returns the host's own monitor, for further commands and events.
+    public QmpServer monitor() {
+        return monitor;
+    }
+
+    /// Serves a volume, by forwarding unless this host has a replica. It is idempotent and does not block.
+    ///
+    /// @param members where to look for the primary, until a member reports a newer membership
+    /// @throws IllegalArgumentException if the name is invalid
+    /// @throws IllegalStateException if the host has been closed
+    public void attach(String volume, List<Member> members) {
+        entry(volume).volume().forwarder().addMembers(members);
+    }
+
+    private HostedVolume entry(String volume) {
+        OptionRules.checkName(volume);
+        return volumes.computeIfAbsent(volume, _ -> {
+            if (closed) {
+                throw new IllegalStateException("cannot serve '%s': the host has stopped".formatted(volume));
+            }
+            long timeout = NodeOptions.CLIENT_TIMEOUT_DEFAULT.toNanos();
+            return new HostedVolume(volume, new HostVolume(volume, options.name(), clients, options.tls(), timeout));
+        });
+    }
+
+    private HostedVolume require(String volume) throws QmpException {
+        HostedVolume found = volumes.get(volume);
+        if (found == null) {
+            throw new QmpException("the host %s has no volume '%s'".formatted(options.name(), volume));
+        }
+        return found;
+    }
+
+    /// Begins the options of a replica on this host, with the host's addresses, credentials and arbiter.
+    public NodeOptions.Builder replicaOptions(String volume, Disks disks, List<Member> members) {
+        return NodeOptions.builder(volume, disks)
+                .mode(Mode.SYNC)
+                .members(options.name(), members)
+                .export(options.export())
+                .listen(listenAddress)
+                .monitor(monitorAddress)
+                .tls(options.tls())
+                .insecure(options.insecure())
+                .arbiter(options.arbiter());
+    }
+
+    /// Starts a replica, and attaches its volume if necessary. The host closes the node.
+    ///
+    /// @param replica options that began with [#replicaOptions]
+    /// @throws IOException if it cannot start, or the host already runs a replica of the volume
+    public ReplicaNode startReplica(NodeOptions replica) throws IOException, InterruptedException {
+        if (!monitorAddress.equals(replica.monitor) || replica.members().isEmpty() || replica.disks.areNamed()) {
+            throw new IllegalArgumentException(
+                    "cannot start a replica of '%s': it needs the options of this host, and one disk without a name"
+                            .formatted(replica.name));
+        }
+        attach(replica.name, replica.members());
+        HostedVolume entry = entry(replica.name);
+        return entry.start(replica, new Hosting(entry.volume(), peers));
+    }
+
+    /// Stops the replica of a volume, if there is one, and closes its files. A primary hands its role over. The
+    /// volume stays attached.
+    public void stopReplica(String volume) throws IOException {
+        HostedVolume entry = volumes.get(volume);
+        if (entry != null) {
+            entry.stop(ReplicaNode::close);
+        }
+    }
+
+    /// Stops the replica of a volume, disconnects its clients, and forgets it. An unknown name is ignored.
+    public void detach(String volume) throws IOException {
+        detach(volume, ReplicaNode::close);
+    }
+
+    private void detach(String volume, HostedVolume.Ending ending) throws IOException {
+        HostedVolume entry = volumes.get(volume);
+        if (entry != null) {
+            try {
+                entry.close(ending);
+            } finally {
+                volumes.remove(volume, entry);
+            }
+        }
+    }
+
+    /// Returns the names of the volumes that this host serves.
+    public SortedSet<String> volumes() {
+        return new TreeSet<>(volumes.keySet());
+    }
+
+    private Optional<HostedVolume> find(String volume) {
+        return Optional.ofNullable(volumes.get(volume));
+    }
+
+    /// Returns the replica of a volume on this host.
+    public Optional<ReplicaNode> replica(String volume) {
+        return find(volume).flatMap(HostedVolume::replica);
+    }
+
+    /// Returns why the replica of a volume has stopped by itself, until another has started.
+    public Optional<String> failure(String volume) {
+        return find(volume).flatMap(HostedVolume::failure);
+    }
+
+    /// Returns how many connections on this host use a volume.
+    public int clients(String volume) {
+        return find(volume).map(entry -> entry.volume().clients().count()).orElse(0);
+    }
+
+    /// Waits until this host has a route to the primary of a volume, and returns whether it has.
+    public boolean awaitServing(String volume, Duration timeout) throws InterruptedException {
+        HostedVolume entry = volumes.get(volume);
+        return entry != null && entry.volume().awaitServing(timeout);
+    }
+
+    /// Returns the URI at which the clients of this host find a volume.
+    public NbdUri export(String volume) {
+        return clients.uri(volume);
+    }
+
+    /// Also exports a volume as a vhost-user-blk device, until it is detached.
+    public void serve(String volume, VhostUserSocket socket) throws IOException {
+        HostVolume served = require(volume).volume();
+        socket.serve(served.volume(), served.clients(), () -> false);
+    }
+
+    /// Runs a command of a volume's monitor.
+    public JsonNode execute(String volume, String command, ObjectNode arguments)
+            throws IOException, InterruptedException {
+        return require(volume).monitor().execute(command, arguments);
+    }
+
+    private JsonNode statuses() throws IOException, InterruptedException {
+        ArrayNode all = Json.array();
+        for (HostedVolume entry : new TreeMap<>(volumes).values()) {
+            all.add(entry.monitor().execute("colo-status", Json.object()));
+        }
+        return all;
+    }
+
+    /// Stops without notifying any peer or flushing, as if the process had been killed.
+    public void crash() {
+        monitor.close();
+        peers.hangUp();
+        clients.hangUp();
+        try {
+            end(ReplicaNode::crash);
+        } catch (IOException _) {
+            // A killed process reports nothing either.
+        }
+    }
+
+    /// Stops all replicas at once, and then the listeners. Primaries hand their roles over.
+    @Override
+    public void close() throws IOException {
+        end(ReplicaNode::close);
+    }
+
+    private void end(HostedVolume.Ending ending) throws IOException {
+        closed = true;
+        Queue<String> failures = new ConcurrentLinkedQueue<>();
+        try (ExecutorService stopping = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (String volume : volumes()) {
+                stopping.execute(() -> {
+                    try {
+                        detach(volume, ending);
+                    } catch (IOException | RuntimeException e) {
+                        failures.add(volume + ": " + e.getMessage());
+                    }
+                });
+            }
+        }
+        closeListeners();
+        if (!failures.isEmpty()) {
+            throw new IOException(String.join("; ", failures));
+        }
+    }
+
+    private void closeListeners() {
+        monitor.close();
+        clients.close();
+        peers.close();
+    }
+}

@@ -1,0 +1,168 @@
+package dev.lockstep.colo.volume;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.Status;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/// A volume on one host: its exports, its clients and their route to the primary.
+///
+/// It outlives the host's replica, so clients keep their connections when one is added or removed. Without a replica
+/// it forwards all requests. Thread-safe.
+///
+/// @hidden
+public final class HostVolume {
+    /// The node of the volume on this host. No method blocks.
+    public interface Replica {
+        /// Returns why a new client is refused. It runs on an event loop.
+        Optional<String> refusal();
+
+        /// Describes what keeps the volume from serving; null if it can serve.
+        @Nullable
+        String waitingFor();
+
+        /// Runs after the volume has been given new exports.
+        void exportsChanged();
+
+        /// Returns how long a request waits for a route.
+        long clientTimeoutNanos();
+
+        /// Whether the primary is asked to switch over when this host acquires the volume.
+        boolean takesPrimaryRole();
+    }
+
+    private final String name;
+    private final ClientServer clients;
+    private final Volume volume;
+    private final Forwarder forwarder;
+    private final Replica absent;
+    private volatile Replica replica;
+
+    /// Adds a volume to a server. It has no exports until it has a replica or has found the primary.
+    ///
+    /// @param host the member name of this host; empty if it has none
+    /// @param clientTimeoutNanos how long a request waits for a route while there is no replica
+    public HostVolume(String name, String host, SharedServer server, PairTls tls, long clientTimeoutNanos) {
+        this.name = name;
+        absent = new NoReplica(clientTimeoutNanos);
+        replica = absent;
+        clients = new ClientServer(server, name, () -> replica.refusal());
+        volume = new Volume(
+                host,
+                clients,
+                () -> replica.clientTimeoutNanos(),
+                () -> replica.waitingFor(),
+                () -> replica.exportsChanged());
+        forwarder = new Forwarder(name, volume, tls, () -> replica.takesPrimaryRole());
+    }
+
+    private final class NoReplica implements Replica {
+        private final long clientTimeoutNanos;
+
+        NoReplica(long clientTimeoutNanos) {
+            this.clientTimeoutNanos = clientTimeoutNanos;
+        }
+
+        @Override
+        public Optional<String> refusal() {
+            // A client can arrive while the constructor runs.
+            return forwarder == null || !clients.list().isEmpty()
+                    ? Optional.empty()
+                    : Optional.of("the volume '%s' waits for %s".formatted(name, waitingFor()));
+        }
+
+        @Override
+        public @Nullable String waitingFor() {
+            return forwarder.waitingFor();
+        }
+
+        @Override
+        public void exportsChanged() {}
+
+        @Override
+        public long clientTimeoutNanos() {
+            return clientTimeoutNanos;
+        }
+
+        @Override
+        public boolean takesPrimaryRole() {
+            return false;
+        }
+    }
+
+    public ClientServer clients() {
+        return clients;
+    }
+
+    public Volume volume() {
+        return volume;
+    }
+
+    public Forwarder forwarder() {
+        return forwarder;
+    }
+
+    /// Sets the node on this host, which from now on enables the forwarder or routes the volume to its own disks.
+    public void setReplica(Replica node) {
+        replica = node;
+    }
+
+    /// Forwards all requests from now on.
+    public void forward() {
+        replica = absent;
+        forwarder.setEnabled(true);
+    }
+
+    /// Waits until there is a route to a primary, and returns whether there is.
+    public boolean awaitServing(Duration timeout) throws InterruptedException {
+        return volume.awaitRoute(timeout);
+    }
+
+    /// Returns the monitor commands for the time without a replica.
+    ///
+    /// @param lastError supplies why the replica has ended, or null
+    public List<Command<?>> commands(Supplier<@Nullable String> lastError) {
+        return List.of(
+                Command.query(
+                        "colo-status", "Returns the state of the volume on this host.", _ -> status(lastError.get())),
+                Command.query(
+                        "query-status",
+                        "Reports `running`.",
+                        _ -> Json.object().put("running", true).put("status", "running")));
+    }
+
+    /// Returns the state of the volume, with the keys that a node's status has for it.
+    private ObjectNode status(@Nullable String lastError) {
+        String waitingFor = forwarder.waitingFor();
+        ObjectNode json = Json.object()
+                .put("name", name)
+                .put("role", "client")
+                .put("state", waitingFor == null ? "running" : "waiting")
+                .put("primary", forwarder.primary().map(Address::toString).orElse(null))
+                .put("canServe", waitingFor == null);
+        if (lastError != null) {
+            json.put("lastError", lastError);
+        }
+        return json.set(
+                "clients",
+                Json.of(new Status.Clients(clients.count(), volume.waiting(), waitingFor, volume.isOwner())));
+    }
+
+    /// Disconnects the clients.
+    ///
+    /// @param failRequests fails the requests that wait in the replica's data path, after their clients are gone
+    public void close(Runnable failRequests) {
+        clients.close(() -> {
+            volume.close();
+            forwarder.close();
+            failRequests.run();
+        });
+    }
+}

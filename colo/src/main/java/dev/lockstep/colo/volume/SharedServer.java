@@ -1,0 +1,135 @@
+package dev.lockstep.colo.volume;
+
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Export;
+import dev.lockstep.nbd.Exports;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.server.NbdServer;
+import java.io.IOException;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentSkipListMap;
+
+/// An NBD server that volumes join and leave while it runs. The part of an export's name before the first slash
+/// selects the volume. Thread-safe.
+///
+/// @hidden
+public final class SharedServer {
+    private static final int EVENT_LOOPS_MAX = 8;
+
+    private final PairTls tls;
+    private final boolean exclusive;
+    private final NbdServer server;
+    private final Map<String, Exports> volumes = new ConcurrentSkipListMap<>();
+    private volatile Address address;
+
+    private SharedServer(Address address, PairTls tls, boolean exclusive) {
+        this.address = address;
+        this.tls = tls;
+        this.exclusive = exclusive;
+        int loops =
+                exclusive ? 1 : Math.min(EVENT_LOOPS_MAX, Runtime.getRuntime().availableProcessors());
+        server = NbdServer.start(new Router(), tls.serverOptions(address).withEventLoops(loops));
+    }
+
+    /// Creates a server for one volume, which receives every export name. The server ends when that volume leaves.
+    public static SharedServer forOneVolume(Address address, PairTls tls) {
+        return new SharedServer(address, tls, true);
+    }
+
+    /// Creates a server for the volumes of a host, which ends with [#close].
+    public static SharedServer forHost(Address address, PairTls tls) {
+        return new SharedServer(address, tls, false);
+    }
+
+    private final class Router implements Exports {
+        @Override
+        public Answer resolve(String name) {
+            Exports volume = volumes.get(key(name));
+            return volume == null ? Refused.absent(name) : volume.resolve(name);
+        }
+
+        @Override
+        public List<Export> list() {
+            return volumes.values().stream().flatMap(it -> it.list().stream()).toList();
+        }
+
+        @Override
+        public Attachment attach(Export export, Runnable hangUp) {
+            Exports volume = volumes.get(key(export.name()));
+            if (volume == null) {
+                hangUp.run();
+                return Exports.super.attach(export, hangUp);
+            }
+            return volume.attach(export, hangUp);
+        }
+    }
+
+    private String key(String export) {
+        int slash = export.indexOf('/');
+        return exclusive ? "" : slash < 0 ? export : export.substring(0, slash);
+    }
+
+    /// Binds the address, unless that has been done. Only one thread at a time calls this.
+    ///
+    /// @return the address, with the port that was chosen
+    public Address listen() throws IOException {
+        if (server.addresses().isEmpty()) {
+            address = server.listen(address);
+        }
+        return address;
+    }
+
+    /// Returns the URI of an export, with the port that was chosen.
+    public NbdUri uri(String export) {
+        Address bound = address;
+        return new NbdUri(bound, export, tls.uri(bound));
+    }
+
+    public NbdServer server() {
+        return server;
+    }
+
+    /// Serves the exports of a volume.
+    public void add(String volume, Exports exports) {
+        volumes.put(key(volume), exports);
+    }
+
+    /// Refuses new clients of a volume and disconnects its present ones. Their requests continue without a reply.
+    public void hangUp(String volume) {
+        volumes.remove(key(volume));
+        if (exclusive) {
+            server.hangUp();
+            return;
+        }
+        try {
+            server.hangUpIf(export -> key(export.name()).equals(volume));
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /// Disconnects the clients of a volume, and returns when their requests have completed.
+    public void remove(String volume) {
+        volumes.remove(key(volume));
+        if (exclusive) {
+            close();
+            return;
+        }
+        try {
+            server.closeConnectionsIf(export -> key(export.name()).equals(volume));
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /// Stops listening and disconnects all clients. Their requests continue without a reply.
+    public void hangUp() {
+        server.hangUp();
+    }
+
+    public void close() {
+        server.closeNow();
+    }
+}
