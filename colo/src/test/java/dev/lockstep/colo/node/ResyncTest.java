@@ -5,9 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Status;
@@ -30,6 +33,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.LongStream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -49,6 +54,9 @@ class ResyncTest {
     Path directory;
 
     private final Map<String, ReplicaNode> nodes = new HashMap<>();
+
+    /// The length of the writes to either disk, by offset.
+    private final Map<Long, Integer> writes = new ConcurrentHashMap<>();
 
     @BeforeEach
     void startPair() throws Exception {
@@ -102,6 +110,20 @@ class ResyncTest {
         setRate("a", 0);
         awaitRunning();
         assertEquals(-1, Files.mismatch(disk("a"), disk("b")));
+    }
+
+    @Test
+    void a_restored_disk_receives_only_the_blocks_whose_checksums_differ() throws Exception {
+        crash("b");
+        byte[] restored = Files.readAllBytes(disk("a"));
+        restored[5000]++;
+        restored[SIZE - 1]++;
+        Files.move(Files.write(directory.resolve("new"), restored), disk("b"), StandardCopyOption.REPLACE_EXISTING);
+        writes.clear();
+        start("b", 0);
+        awaitRunning();
+        assertEquals(-1, Files.mismatch(disk("a"), disk("b")));
+        assertEquals(Map.of(4096L, 4096, SIZE - 4096L, 4096), writes);
     }
 
     @Test
@@ -174,7 +196,23 @@ class ResyncTest {
                         .ioTimeout(TIMEOUT)
                         .resyncRate(rate)
                         .clearInterval(Duration.ofMillis(200))
+                        .diskDecorator(this::recordWrites)
                         .build()));
+    }
+
+    private Gate recordWrites(Gate disk) {
+        return new Gate(new FilterDevice(disk) {
+            @Override
+            public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+                writes.put(offset, source.remaining());
+                super.write(offset, source, flags);
+            }
+
+            @Override
+            public boolean writeNow(long offset, ByteBuffer source) {
+                return false;
+            }
+        });
     }
 
     private void awaitRunning() {
