@@ -25,12 +25,13 @@ interface Link extends ByteChannel, GatheringByteChannel {
         return write(sources, 0, sources.length);
     }
 
+    /// Whether [#readWithin] may be called.
+    boolean hasTimeouts();
+
     /// Reads with a short timeout.
     ///
-    /// @return the number of bytes; 0 if none arrived, or if this link does not support timeouts
-    default int readWithin(long nanos, ByteBuffer target) throws IOException {
-        return 0;
-    }
+    /// @return the number of bytes; 0 if none arrived
+    int readWithin(long nanos, ByteBuffer target) throws IOException;
 
     /// Returns whether the peer's host has stopped acknowledging data.
     boolean isHostGone();
@@ -63,6 +64,16 @@ interface Link extends ByteChannel, GatheringByteChannel {
         @Override
         public int read(ByteBuffer target) throws IOException {
             return tls.read(target);
+        }
+
+        @Override
+        public boolean hasTimeouts() {
+            return below.hasTimeouts();
+        }
+
+        @Override
+        public int readWithin(long nanos, ByteBuffer target) throws IOException {
+            return tls.readOnce(target, received -> below.readWithin(nanos, received));
         }
 
         @Override
@@ -113,10 +124,16 @@ interface Link extends ByteChannel, GatheringByteChannel {
 
         /// Only the stream of a TCP socket supports a timeout, which is in milliseconds.
         @Override
-        public int readWithin(long nanos, ByteBuffer target) throws IOException {
-            if (!(socket.getRemoteAddress() instanceof InetSocketAddress)) {
-                return 0;
+        public boolean hasTimeouts() {
+            try {
+                return socket.getRemoteAddress() instanceof InetSocketAddress;
+            } catch (IOException _) {
+                return false;
             }
+        }
+
+        @Override
+        public int readWithin(long nanos, ByteBuffer target) throws IOException {
             Socket timed = socket.socket();
             timed.setSoTimeout(Math.clamp(nanos / 1_000_000, 1, Integer.MAX_VALUE));
             byte[] bytes = new byte[Math.min(target.remaining(), TIMED_READ_BYTES)];

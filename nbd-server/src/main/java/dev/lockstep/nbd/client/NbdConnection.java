@@ -53,7 +53,7 @@ public final class NbdConnection implements AutoCloseable {
         this.inFlight = new InFlight(options.maxInFlight());
         this.outgoing = new Outgoing(this, link, export.headers());
         Incoming incoming = new Incoming(inFlight, dialogue.input(), export);
-        this.replies = new ReplyReader(this, incoming, inFlight, options.waitersRead());
+        this.replies = new ReplyReader(this, incoming, inFlight, options.waitersRead(), link.hasTimeouts());
     }
 
     /// The system's error messages for an unreachable host, which the JDK reports only as text.

@@ -27,17 +27,22 @@ final class ReplyReader {
     private final Incoming incoming;
     private final InFlight inFlight;
     private final boolean waitersRead;
+
+    /// Whether a waiter can read with a time limit.
+    private final boolean hasTimeouts;
+
     private final AtomicBoolean taken = new AtomicBoolean();
     private final Thread reader;
 
     /// Asks the reader thread to yield.
     private volatile boolean wanted;
 
-    ReplyReader(NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead) {
+    ReplyReader(NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead, boolean hasTimeouts) {
         this.connection = connection;
         this.incoming = incoming;
         this.inFlight = inFlight;
         this.waitersRead = waitersRead;
+        this.hasTimeouts = hasTimeouts;
         this.reader = ConnectionThreads.create("nbd-client " + connection.description(), waitersRead, this::read);
     }
 
@@ -68,7 +73,7 @@ final class ReplyReader {
         if (!waitersRead || connection.isLost()) {
             return false;
         }
-        if (!request.isReadByWaiter()) {
+        if (!request.isReadByWaiter() || (nanos != FOREVER && !hasTimeouts)) {
             if (!taken.get()) {
                 LockSupport.unpark(reader);
             }

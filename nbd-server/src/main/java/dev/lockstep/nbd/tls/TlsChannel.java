@@ -178,9 +178,46 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
                 }
             }
         } catch (SSLException e) {
-            throw new IOException("TLS failed: " + TlsFailure.words(e), e);
+            throw failed(e);
         }
         return target.position() - before;
+    }
+
+    /// A read from the socket that returns 0 if nothing arrives in time.
+    ///
+    /// @hidden
+    @FunctionalInterface
+    public interface TimedRead {
+        /// Returns the number of bytes, or -1 at the end of the stream.
+        int read(ByteBuffer target) throws IOException;
+    }
+
+    /// Reads after the handshake, and waits for at most one call of `socketRead`.
+    ///
+    /// @return the number of bytes; 0 if no complete record with data has arrived; -1 at the end of the stream
+    /// @hidden
+    public int readOnce(ByteBuffer target, TimedRead socketRead) throws IOException {
+        if (decrypted.hasRemaining()) {
+            return read(target);
+        }
+        if (!hasRecord() && !receive(socketRead)) {
+            return -1;
+        }
+        int before = target.position();
+        try {
+            return hasRecord() && !fill(target) && target.position() == before ? -1 : target.position() - before;
+        } catch (SSLException e) {
+            throw failed(e);
+        }
+    }
+
+    private static IOException failed(SSLException cause) {
+        return new IOException("TLS failed: " + TlsFailure.words(cause), cause);
+    }
+
+    /// Whether the next record can be processed without waiting.
+    private boolean hasRecord() {
+        return received.remaining() >= TlsRecord.bytes(received);
     }
 
     /// Decrypts received data into `target`, or waits for more.
@@ -201,9 +238,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         do {
             progress = unwrap(target);
         } while (progress == Progress.DONE
-                && target.remaining() >= recordBytes
-                && received.hasRemaining()
-                && received.remaining() >= TlsRecord.bytes(received));
+                && target.remaining() >= recordBytes && hasRecord());
         return progress != Progress.ENDED;
     }
 
@@ -223,7 +258,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
                     return Progress.ENDED;
                 }
                 case BUFFER_UNDERFLOW -> {
-                    if (!receive()) {
+                    if (!receive(socket::read)) {
                         return Progress.ENDED;
                     }
                     continue;
@@ -240,14 +275,14 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         }
     }
 
-    private boolean receive() throws IOException {
+    private boolean receive(TimedRead source) throws IOException {
         if (received.limit() == received.capacity() && received.capacity() < BUFFER_BYTES) {
             received = ByteBuffer.allocateDirect(BUFFER_BYTES).put(received);
         } else {
             received.compact();
         }
         try {
-            return socket.read(received) >= 0;
+            return source.read(received) >= 0;
         } finally {
             received.flip();
         }
