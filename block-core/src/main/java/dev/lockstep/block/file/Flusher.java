@@ -93,12 +93,14 @@ public final class Flusher {
     private void runSync() {
         started++;
         lock.unlock();
-        @Nullable BlockException outcome = new BlockException(Kind.IO, "the sync failed unexpectedly");
+        @Nullable BlockException outcome = null;
         try {
             sync.run();
-            outcome = null;
         } catch (BlockException e) {
             outcome = e;
+        } catch (RuntimeException | Error e) {
+            outcome = new BlockException(Kind.IO, "the sync failed unexpectedly");
+            throw e;
         } finally {
             lock.lock();
             failure = outcome;

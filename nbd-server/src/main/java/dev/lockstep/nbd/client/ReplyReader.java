@@ -37,7 +37,8 @@ final class ReplyReader {
     /// Asks the reader thread to yield.
     private volatile boolean wanted;
 
-    ReplyReader(NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead, boolean hasTimeouts) {
+    ReplyReader(
+            NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead, boolean hasTimeouts) {
         this.connection = connection;
         this.incoming = incoming;
         this.inFlight = inFlight;

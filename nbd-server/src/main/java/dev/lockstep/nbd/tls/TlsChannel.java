@@ -237,8 +237,7 @@ public final class TlsChannel implements ByteChannel, GatheringByteChannel {
         Progress progress;
         do {
             progress = unwrap(target);
-        } while (progress == Progress.DONE
-                && target.remaining() >= recordBytes && hasRecord());
+        } while (progress == Progress.DONE && target.remaining() >= recordBytes && hasRecord());
         return progress != Progress.ENDED;
     }
 
