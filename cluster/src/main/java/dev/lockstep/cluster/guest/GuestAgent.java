@@ -1,0 +1,182 @@
+package dev.lockstep.cluster.guest;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.guest.GuestCatalog.Entry;
+import dev.lockstep.cluster.guest.GuestRules.Action;
+import dev.lockstep.cluster.guest.GuestRules.Command;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.Semaphore;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Carries out the decisions of [GuestRules] on one host. Thread-safe, but each guest takes one step at a time.
+final class GuestAgent implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
+
+    /// The distance of the port for migrations from a host's `listen` port.
+    private static final int TUNNEL_PORT_OFFSET = 2;
+
+    private final GuestHost host;
+    private final GuestCatalog catalog;
+    private final LibvirtHelper libvirt;
+
+    /// Lets one thread at a time open or close `tunnel`.
+    private final Semaphore opening = new Semaphore(1);
+
+    /// Null until this host accepts its first migration.
+    private @Nullable MigrationTunnel tunnel;
+
+    GuestAgent(GuestHost host, GuestCatalog catalog) {
+        this.host = host;
+        this.catalog = catalog;
+        libvirt = host.libvirt();
+    }
+
+    /// Makes a volume of which this host is the primary enforce the guest's writers, and confirms that in the
+    /// record.
+    ///
+    /// The record is read only now, so that a new primary never restores the writers of an outdated view.
+    void fence(String name, String volume) throws IOException, InterruptedException {
+        Optional<Entry> read = catalog.find(catalog.current(), name);
+        if (read.isPresent() && read.get().guest().definition().volumes().contains(volume)) {
+            host.volumes().setWriters(volume, read.get().guest().writers());
+            catalog.replace(read.get(), read.get().guest().fenceConfirmed(volume));
+        }
+    }
+
+    /// Decides anew from the newest catalog and from libvirt, and acts. Returns whether the next step may
+    /// follow at once.
+    ///
+    /// @param vacant how long this host has observed the vacancy of `read` with the hosts `seen`
+    boolean step(Entry read, GuestRules.Hosts seen, Duration vacant) throws IOException, InterruptedException {
+        Guest guest = read.guest();
+        ClusterView view = catalog.current();
+        GuestRules.Hosts hosts = GuestCatalog.hosts(view, host.name());
+        if (!catalog.find(view, guest.name()).equals(Optional.of(read)) || !hosts.equals(seen)) {
+            return true;
+        }
+        Optional<Action> action =
+                GuestRules.decide(guest, hosts, libvirt.state(guest.definition()), vacant, freeBytes());
+        if (action.isEmpty()) {
+            return false;
+        }
+        catalog.replace(read, carryOut(action.get(), guest, view));
+        // The pause after a start slows down a guest that keeps crashing.
+        return action.get() != Command.START && action.get() != Command.SHUT_DOWN;
+    }
+
+    /// Returns the record after an action.
+    private Guest carryOut(Action action, Guest guest, ClusterView view) throws IOException, InterruptedException {
+        if (action instanceof Command command) {
+            LOG.info("guest {}: {}", guest.name(), command.description);
+        }
+        Definition domain = guest.definition();
+        return switch (action) {
+            case GuestRules.Store(Guest next) -> {
+                if (next.phase() == Guest.Phase.MIGRATING) {
+                    openTunnel(view);
+                }
+                yield next;
+            }
+            case Command.START -> start(guest);
+            case Command.MIGRATE -> migrate(guest, view);
+            case Command.RESUME -> {
+                libvirt.run("resume", domain);
+                yield guest.running();
+            }
+            case Command.DISCARD -> {
+                libvirt.run("discard", domain);
+                yield guest.discardedOn(host.name());
+            }
+            case Command.SHUT_DOWN, Command.DESTROY -> {
+                libvirt.run(action == Command.DESTROY ? "destroy" : "shutdown", domain);
+                yield guest;
+            }
+        };
+    }
+
+    private Guest start(Guest guest) {
+        try {
+            libvirt.define(guest.definition());
+            libvirt.run("start", guest.definition());
+            return guest.running();
+        } catch (IOException e) {
+            return logged(guest.startFailed(String.valueOf(e.getMessage())));
+        }
+    }
+
+    private Guest migrate(Guest guest, ClusterView view) {
+        try {
+            MigrationTunnel.send(
+                    guest.definition(),
+                    tunnelAddress(view, guest.destination()),
+                    host.tls(),
+                    libvirt,
+                    Objects.requireNonNull(host.socket().toAbsolutePath().getParent()));
+            return guest.migrated();
+        } catch (IOException e) {
+            return logged(guest.migrationAborted(String.valueOf(e.getMessage())));
+        }
+    }
+
+    private static Guest logged(Guest failed) {
+        LOG.warn("guest {}: {}", failed.name(), failed.error());
+        return failed;
+    }
+
+    private void openTunnel(ClusterView view) throws IOException, InterruptedException {
+        opening.acquire();
+        try {
+            if (tunnel == null) {
+                tunnel = new MigrationTunnel(tunnelAddress(view, host.name()), host.tls(), libvirt, this::expects);
+            }
+        } finally {
+            opening.release();
+        }
+    }
+
+    private boolean expects(String uuid) throws IOException, InterruptedException {
+        return catalog.list(catalog.current()).stream()
+                .map(Entry::guest)
+                .anyMatch(guest -> guest.phase() == Guest.Phase.MIGRATING
+                        && guest.destination().equals(host.name())
+                        && guest.definition().uuid().equals(uuid));
+    }
+
+    private static Address tunnelAddress(ClusterView view, String name) throws IOException {
+        HostRecord record = view.catalog().hosts().get(name);
+        if (record != null && Address.parse(record.listen()) instanceof Address.Tcp(String address, int port)) {
+            return new Address.Tcp(address, port + TUNNEL_PORT_OFFSET);
+        }
+        throw new IOException("the host %s has no TCP address for migrations".formatted(name));
+    }
+
+    /// Returns the memory that the kernel estimates to be available.
+    private static long freeBytes() throws IOException {
+        return Files.readAllLines(Path.of("/proc/meminfo")).stream()
+                .filter(line -> line.startsWith("MemAvailable:"))
+                .mapToLong(line -> Long.parseLong(line.replaceAll("[^0-9]", "")) << 10)
+                .findFirst()
+                .orElse(Long.MAX_VALUE);
+    }
+
+    @Override
+    public void close() throws IOException {
+        opening.acquireUninterruptibly();
+        try {
+            if (tunnel != null) {
+                tunnel.close();
+            }
+        } finally {
+            opening.release();
+        }
+    }
+}

@@ -1,0 +1,108 @@
+package dev.lockstep.cluster.guest;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.InputStreamReader;
+import java.net.UnixDomainSocketAddress;
+import java.nio.channels.Channels;
+import java.nio.channels.SocketChannel;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Set;
+import java.util.function.Consumer;
+
+/// The client of `packaging/hooks/guest-helper`, which describes the protocol and limits the time of each
+/// request. Thread-safe; an interrupt ends a call.
+///
+/// @hidden
+public record LibvirtHelper(Path socket) {
+    /// The socket of `lockstep-guest.socket`.
+    public static final Path SOCKET = Path.of("/run/lockstep-guest.sock");
+
+    /// Keeps a guest's record below etcd's limit for a request.
+    private static final int MAX_REPLY_BYTES = 512 << 10;
+
+    /// Returns the XML of the domain that has this name, as it applies to the next start.
+    String describe(String name) throws IOException {
+        if (name.isEmpty() || name.chars().anyMatch(Character::isISOControl)) {
+            throw new IOException("the name is empty or contains a control character");
+        }
+        return call("describe " + name, "");
+    }
+
+    /// Makes a domain persistent, and disables libvirt's autostart for it.
+    void define(Definition guest) throws IOException {
+        String _ = call("define " + guest.uuid(), guest.xml());
+    }
+
+    Instance state(Definition guest) throws IOException {
+        return Instance.parse(call("state " + guest.uuid(), ""));
+    }
+
+    /// Runs `start`, `shutdown`, `destroy`, `resume` or `discard`.
+    void run(String verb, Definition guest) throws IOException {
+        String _ = call(verb + " " + guest.uuid(), "");
+    }
+
+    /// Migrates a domain to the libvirt behind a Unix socket, where it stays paused.
+    void migrate(Definition guest, Path tunnel) throws IOException {
+        String _ = call("migrate " + guest.uuid(), tunnel + "\n");
+    }
+
+    /// Returns a connection to libvirt's own socket.
+    SocketChannel receive() throws IOException {
+        return connect("receive\n");
+    }
+
+    /// Reports the UUIDs of the active domains after each change. It ends only with an exception.
+    void watch(Consumer<Set<String>> listener) throws IOException {
+        try (SocketChannel channel = connect("watch\n")) {
+            BufferedReader lines = new BufferedReader(new InputStreamReader(Channels.newInputStream(channel), UTF_8));
+            String line;
+            while ((line = lines.readLine()) != null && line.startsWith("active")) {
+                listener.accept(Set.copyOf(List.of(line.split(" +"))));
+            }
+            throw new IOException(line == null ? "libvirt has closed the connection" : line);
+        }
+    }
+
+    private String call(String request, String body) throws IOException {
+        try (SocketChannel channel = connect(request + "\n" + body)) {
+            channel.shutdownOutput();
+            InputStream input = Channels.newInputStream(channel);
+            String[] reply = new String(input.readNBytes(MAX_REPLY_BYTES), UTF_8).split("\n", 2);
+            if (input.read() >= 0) {
+                throw new IOException("libvirt's reply is larger than %d KiB".formatted(MAX_REPLY_BYTES >> 10));
+            }
+            if (reply.length < 2) {
+                throw new IOException("the helper did not reply; see journalctl -u 'lockstep-guest@*'");
+            }
+            if (!reply[0].equals("ok")) {
+                throw new IOException(reply[0]);
+            }
+            return reply[1].strip();
+        }
+    }
+
+    private SocketChannel connect(String request) throws IOException {
+        SocketChannel channel;
+        try {
+            channel = SocketChannel.open(UnixDomainSocketAddress.of(socket));
+        } catch (IOException e) {
+            throw new IOException(
+                    "cannot connect to %s: %s. Install libvirt, and run `systemctl start lockstep-guest.socket` as root"
+                            .formatted(socket, e.getMessage()),
+                    e);
+        }
+        try {
+            Channels.newOutputStream(channel).write(request.getBytes(UTF_8));
+            return channel;
+        } catch (IOException e) {
+            channel.close();
+            throw e;
+        }
+    }
+}

@@ -1,0 +1,158 @@
+package dev.lockstep.cluster.guest;
+
+import static java.nio.charset.StandardCharsets.US_ASCII;
+
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Dialer;
+import dev.lockstep.nbd.tls.ClientTls;
+import dev.lockstep.nbd.tls.ServerTls;
+import dev.lockstep.nbd.tls.TlsChannel;
+import java.io.IOException;
+import java.net.StandardProtocolFamily;
+import java.net.StandardSocketOptions;
+import java.net.UnixDomainSocketAddress;
+import java.nio.ByteBuffer;
+import java.nio.channels.ByteChannel;
+import java.nio.channels.Channel;
+import java.nio.channels.Channels;
+import java.nio.channels.ServerSocketChannel;
+import java.nio.channels.SocketChannel;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.locks.LockSupport;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Carries libvirt's migrations between hosts over TLS with the cluster's key, so that hosts need no SSH
+/// access.
+///
+///     libvirt ── Unix socket ──> source service ── TLS ──> destination service ──> helper ──> libvirt
+///
+/// The source sends the guest's UUID first. The destination connects it to libvirt only if it expects that
+/// guest.
+final class MigrationTunnel implements AutoCloseable {
+    /// Checks with the catalog whether a guest is migrating to this host.
+    interface Expected {
+        boolean test(String uuid) throws IOException, InterruptedException;
+    }
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(10);
+    private static final String NO_TLS = "migration needs a cluster with TLS";
+    private static final int UUID_LENGTH = 36;
+    private static final int BUFFER_BYTES = 256 << 10;
+    private static final int MAX_CONNECTIONS = 64;
+
+    private final ServerSocketChannel listener;
+    private final Semaphore connections = new Semaphore(MAX_CONNECTIONS);
+
+    /// Accepts migrations at an address.
+    MigrationTunnel(Address address, PairTls tls, LibvirtHelper helper, Expected expected) throws IOException {
+        ServerTls server = tls.server(address);
+        if (server == null) {
+            throw new IOException(NO_TLS);
+        }
+        listener = ServerSocketChannel.open();
+        try {
+            listener.bind(address.socketAddress());
+        } catch (IOException e) {
+            listener.close();
+            throw new IOException("cannot listen for migrations on %s: %s".formatted(address, e.getMessage()), e);
+        }
+        Thread.ofVirtual().name("guest-tunnel").start(() -> accept(server, helper, expected));
+    }
+
+    private void accept(ServerTls tls, LibvirtHelper helper, Expected expected) {
+        while (listener.isOpen()) {
+            try {
+                SocketChannel socket = listener.accept();
+                if (connections.tryAcquire()) {
+                    Thread.ofVirtual().name("guest-receive").start(() -> receive(socket, tls, helper, expected));
+                } else {
+                    socket.close();
+                }
+            } catch (IOException _) {
+                // The listener is closed, or the process is out of descriptors.
+                LockSupport.parkNanos(Duration.ofMillis(100).toNanos());
+            }
+        }
+    }
+
+    private void receive(SocketChannel socket, ServerTls tls, LibvirtHelper helper, Expected expected) {
+        try (socket;
+                TlsChannel source = TlsChannel.of(socket, tls, CONNECT_TIMEOUT)) {
+            socket.setOption(StandardSocketOptions.SO_KEEPALIVE, true);
+            socket.setOption(StandardSocketOptions.TCP_NODELAY, true);
+            String uuid = new String(Channels.newInputStream(source).readNBytes(UUID_LENGTH), US_ASCII);
+            if (!expected.test(uuid)) {
+                throw new IOException("no such guest is migrating to this host");
+            }
+            relay(source, helper.receive());
+        } catch (IOException | InterruptedException e) {
+            LOG.warn("rejected a connection for a migration: {}", e.getMessage());
+        } finally {
+            connections.release();
+        }
+    }
+
+    /// Migrates a guest to the tunnel of another host, where it stays paused.
+    ///
+    /// @param runDirectory a directory that libvirt can see, for a socket
+    static void send(Definition guest, Address destination, PairTls tls, LibvirtHelper helper, Path runDirectory)
+            throws IOException {
+        ClientTls client = tls.client(destination);
+        if (client == null) {
+            throw new IOException(NO_TLS);
+        }
+        // The directory has mode 0700, because the socket gives control of the destination's libvirt.
+        Path directory = Files.createTempDirectory(runDirectory, "migration");
+        Path path = directory.resolve("s");
+        try (SocketChannel socket = Dialer.DEFAULT.connect(destination, CONNECT_TIMEOUT);
+                TlsChannel remote = TlsChannel.of(socket, client.newEngine(destination));
+                ServerSocketChannel local = ServerSocketChannel.open(StandardProtocolFamily.UNIX)) {
+            local.bind(UnixDomainSocketAddress.of(path));
+            // The handshake runs on that thread too, so the helper's time-out covers it.
+            Thread.ofVirtual().name("guest-send").start(() -> {
+                try (SocketChannel libvirt = local.accept()) {
+                    int _ = remote.write(US_ASCII.encode(guest.uuid()));
+                    relay(libvirt, remote);
+                } catch (IOException e) {
+                    LOG.warn("guest {}: cannot open the tunnel to {}: {}", guest.name(), destination, e.toString());
+                }
+            });
+            helper.migrate(guest, path);
+        } finally {
+            Files.deleteIfExists(path);
+            Files.delete(directory);
+        }
+    }
+
+    /// Copies in both directions until one of them ends, and closes both channels.
+    private static void relay(ByteChannel one, ByteChannel other) {
+        Thread.ofVirtual().name("guest-relay").start(() -> copy(other, one));
+        copy(one, other);
+    }
+
+    private static void copy(ByteChannel from, ByteChannel to) {
+        ByteBuffer buffer = ByteBuffer.allocate(BUFFER_BYTES);
+        try (Channel _ = from;
+                Channel _ = to) {
+            while (from.read(buffer.clear()) >= 0) {
+                buffer.flip();
+                while (buffer.hasRemaining()) {
+                    to.write(buffer);
+                }
+            }
+        } catch (IOException e) {
+            LOG.debug("a migration's connection has ended: {}", e.toString());
+        }
+    }
+
+    @Override
+    public void close() throws IOException {
+        listener.close();
+    }
+}
