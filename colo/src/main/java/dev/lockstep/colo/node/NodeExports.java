@@ -292,6 +292,14 @@ final class NodeExports implements HostVolume.Replica {
                 && (node.isIdle() || node.state() != State.DEGRADED);
     }
 
+    /// Returns when no host outside the membership record's writers can write or has a write in flight.
+    void awaitFenced() throws InterruptedException {
+        PrimaryVolume current = primary;
+        if (current != null) {
+            current.awaitFenced();
+        }
+    }
+
     boolean hasClients() {
         return clients.count() > 0 || protocol.hasRemoteClients();
     }

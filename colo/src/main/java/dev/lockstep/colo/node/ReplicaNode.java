@@ -375,6 +375,7 @@ public final class ReplicaNode implements Side {
     @Override
     public void setWriters(Set<String> hosts) throws IOException, InterruptedException {
         change(new Order.SetWriters(Set.copyOf(hosts)));
+        executor.exports().awaitFenced();
     }
 
     private void change(Order.Change order) throws IOException, InterruptedException {

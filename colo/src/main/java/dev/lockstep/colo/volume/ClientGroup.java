@@ -10,6 +10,7 @@ import java.util.Optional;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -20,9 +21,11 @@ final class ClientGroup {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     static final String REVOKED =
             "another host has written to the volume and owns it now; only one host may write at a time";
+    static final String FENCED = "this host is fenced: the volume accepts writes only from the host of its guest";
 
     private record Channel(Route route, Route.Writer writer) {}
 
+    private final Supplier<String> host;
     private final Nonce id = Actor.nonce();
 
     /// Lets one thread at a time open a channel, because each new channel fences the one before.
@@ -34,6 +37,10 @@ final class ClientGroup {
 
     /// The term in which the group became the owner; 0 before that.
     private volatile long term;
+
+    ClientGroup(Supplier<String> host) {
+        this.host = host;
+    }
 
     boolean isRevoked() {
         return revoked.get();
@@ -99,13 +106,17 @@ final class ClientGroup {
             throw new BlockException(Kind.DENIED, REVOKED);
         }
         try {
-            Route.Writer writer = route.openWriter(id, term);
+            Route.Writer writer = route.openWriter(host.get(), id, term);
             term = writer.term();
             channel.set(new Channel(route, writer));
             return writer;
         } catch (BlockException e) {
-            if (e.kind() == Kind.DENIED) {
+            // The connections of a fenced owner have outdated caches, so they stay revoked if the fence is lifted.
+            if (e.kind() == Kind.DENIED || (e.kind() == Kind.READ_ONLY && term > 0)) {
                 revoked.set(true);
+            }
+            if (e.kind() == Kind.READ_ONLY && reported.compareAndSet(false, true)) {
+                LOG.warn("a write was rejected: {}", e.getMessage());
             }
             throw e;
         }

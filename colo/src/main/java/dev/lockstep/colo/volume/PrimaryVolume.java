@@ -45,7 +45,8 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     /// The open write channel.
     ///
     /// @param remote its exports; null if it belongs to this host
-    private record OpenWriter(List<Gate> gates, @Nullable Channel remote) {}
+    private record OpenWriter(
+            String host, List<Gate> gates, @Nullable Channel remote) {}
 
     /// How long a flush waits for the state machine to record a loss.
     private static final long LOSS_RECORD_NANOS = TimeUnit.SECONDS.toNanos(10);
@@ -96,6 +97,35 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             readers = channel(served, false);
             disconnect(before);
         }
+        OpenWriter open = writer;
+        if (open != null && !mayWrite(open.host()) && open.gates().getFirst().failure() == null) {
+            fence(open);
+        }
+    }
+
+    /// Returns when no host outside the membership record's writers has a write channel or a write in flight.
+    public void awaitFenced() throws InterruptedException {
+        changingWriter.acquire();
+        try {
+            OpenWriter open = writer;
+            if (open != null && !mayWrite(open.host())) {
+                fence(open);
+                open.gates().forEach(Gate::drain);
+            }
+        } finally {
+            changingWriter.release();
+        }
+    }
+
+    private boolean mayWrite(String host) {
+        return actor.node()
+                .membership()
+                .map(record -> record.writers().isEmpty() || record.writers().contains(host))
+                .orElse(true);
+    }
+
+    static BlockException fenced(String volume) {
+        return new BlockException(Kind.READ_ONLY, "volume %s: %s".formatted(volume, ClientGroup.FENCED));
     }
 
     private Channel channel(List<? extends BlockDevice> devices, boolean writable) {
@@ -136,7 +166,8 @@ public final class PrimaryVolume implements Route, AutoCloseable {
                 Optional.ofNullable(open == null ? null : open.remote()).map(Channel::token),
                 identity,
                 node.owner(),
-                disks.stream().map(VolumeDisk::describe).toList());
+                disks.stream().map(VolumeDisk::describe).toList(),
+                true);
     }
 
     @Override
@@ -145,16 +176,19 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     }
 
     @Override
-    public Writer openWriter(Nonce group, long heldTerm) throws BlockException {
-        return open(group, heldTerm, false).writer();
+    public Writer openWriter(String host, Nonce group, long heldTerm) throws BlockException {
+        return open(host, group, heldTerm, false).writer();
     }
 
     /// A new write channel, and the token of its exports if it is for another host.
     record Opened(Writer writer, @Nullable Nonce token) {}
 
-    Opened open(Nonce group, long heldTerm, boolean remote) throws BlockException {
+    Opened open(String host, Nonce group, long heldTerm, boolean remote) throws BlockException {
         changingWriter.acquireUninterruptibly();
         try {
+            if (!mayWrite(host)) {
+                throw fenced(pair);
+            }
             long term = acquire(group, heldTerm);
             OpenWriter before = writer;
             if (before != null) {
@@ -163,7 +197,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             }
             List<Gate> gates = served.stream().map(Gate::new).toList();
             Channel channel = remote ? channel(gates, true) : null;
-            writer = new OpenWriter(gates, channel);
+            writer = new OpenWriter(host, gates, channel);
             requireGeneration(readers.generation());
             return new Opened(new Writer(term, gates), channel == null ? null : channel.token());
         } finally {
@@ -194,7 +228,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     }
 
     private void fence(OpenWriter open) {
-        open.gates().forEach(gate -> gate.fail(new BlockException(Kind.GONE, "another write channel has been opened")));
+        open.gates().forEach(gate -> gate.fail(new BlockException(Kind.GONE, "the write channel has been closed")));
         if (open.remote() != null) {
             disconnect(open.remote());
         }

@@ -101,14 +101,20 @@ final class RemoteRoute implements Route, AutoCloseable {
     }
 
     @Override
-    public Writer openWriter(Nonce group, long heldTerm) throws BlockException {
+    public Writer openWriter(String host, Nonce group, long heldTerm) throws BlockException {
         releaseAll(writers.keySet());
         try {
             ObjectNode arguments = Json.object()
                     .put("token", offer.token().toString())
                     .put("group", group.toString())
                     .put("term", heldTerm);
+            if (offer.checksHosts()) {
+                arguments.put("host", host);
+            }
             JsonNode reply = execute(VolumeProtocol.ACQUIRE, arguments);
+            if (reply.path("fenced").asBoolean()) {
+                throw PrimaryVolume.fenced(peer().target().export());
+            }
             if (reply.path("revoked").asBoolean()) {
                 throw new BlockException(Kind.DENIED, ClientGroup.REVOKED);
             }

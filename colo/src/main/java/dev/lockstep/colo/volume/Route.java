@@ -19,9 +19,11 @@ public interface Route {
 
     /// Makes a group the owner, and opens a channel for it after all earlier channels are fenced and drained.
     ///
+    /// @param host the name of the group's host; empty if it has none
     /// @param heldTerm the term in which the group has been the owner; 0 if it never was
-    /// @throws BlockException with the kind `DENIED` if the group has lost ownership
-    Writer openWriter(Nonce group, long heldTerm) throws BlockException;
+    /// @throws BlockException with the kind `DENIED` if the group has lost ownership, or `READ_ONLY` if the host is
+    ///     not among the volume's writers
+    Writer openWriter(String host, Nonce group, long heldTerm) throws BlockException;
 
     /// Whether requests may be tried without blocking, because the disks are on this host.
     boolean isLocal();

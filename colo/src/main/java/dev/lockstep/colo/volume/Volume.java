@@ -299,7 +299,7 @@ public final class Volume implements AutoCloseable {
         try {
             ClientGroup current = group;
             if (current == null || current.isRevoked()) {
-                current = new ClientGroup();
+                current = new ClientGroup(this::host);
                 group = current;
             }
             return current;
@@ -353,7 +353,9 @@ public final class Volume implements AutoCloseable {
             device = write ? client.writer(route) : route.reader(client.disk());
             return request.run(device, current.number());
         } catch (BlockException e) {
-            if (device == null ? e.kind() == Kind.DENIED : route.confirmsFailure(device, e)) {
+            if (device == null
+                    ? e.kind() == Kind.DENIED || e.kind() == Kind.READ_ONLY
+                    : route.confirmsFailure(device, e)) {
                 throw e;
             }
             if (write && device != null) {

@@ -19,6 +19,7 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
@@ -42,12 +43,14 @@ public final class VolumeProtocol {
     ///
     /// @param token names the exports for reads; it changes with the generation, and when the disks are resized
     /// @param writeToken names the exports of the open write channel, if another host has it
+    /// @param checksHosts whether `colo-acquire-volume` takes `host`; an earlier release rejects that argument
     record Offer(
             Nonce token,
             Optional<Nonce> writeToken,
             Identity identity,
             Optional<Ownership> owner,
-            List<VolumeDisk.Description> disks) {}
+            List<VolumeDisk.Description> disks,
+            boolean checksHosts) {}
 
     /// The members that a node knows.
     record Members(long version, List<Member> members) {}
@@ -67,7 +70,10 @@ public final class VolumeProtocol {
             String group,
 
             @Argument("The term in which the group has been the owner, or 0.")
-            long term) {}
+            long term,
+
+            @Argument("The group's host. It must be listed if the volume restricts its writers.") @Nullable
+            String host) {}
 
     private final String pair;
     private final Supplier<@Nullable PrimaryVolume> primary;
@@ -126,6 +132,7 @@ public final class VolumeProtocol {
         });
         if (offer != null) {
             json.put("token", offer.token().toString()).set("identity", LinkJson.encode(offer.identity()));
+            json.put("checks-hosts", offer.checksHosts());
             offer.writeToken().ifPresent(token -> json.put("write-token", token.toString()));
             offer.owner().ifPresent(owner -> json.set("owner", LinkJson.encode(owner)));
             ArrayNode disks = json.putArray("disks");
@@ -150,7 +157,8 @@ public final class VolumeProtocol {
             throw new QmpException("this node does not serve the volume under that token");
         }
         try {
-            PrimaryVolume.Opened opened = volume.open(Nonce.parse(request.group()), request.term(), true);
+            PrimaryVolume.Opened opened = volume.open(
+                    Objects.requireNonNullElse(request.host(), ""), Nonce.parse(request.group()), request.term(), true);
             if (!offer.token().equals(volume.token())) {
                 throw new QmpException("the primary has begun another generation");
             }
@@ -158,6 +166,9 @@ public final class VolumeProtocol {
         } catch (BlockException e) {
             if (e.kind() == BlockException.Kind.DENIED) {
                 return Json.object().put("revoked", true);
+            }
+            if (e.kind() == BlockException.Kind.READ_ONLY) {
+                return Json.object().put("revoked", true).put("fenced", true);
             }
             throw e;
         }
@@ -200,6 +211,7 @@ public final class VolumeProtocol {
                 json.has("write-token") ? Optional.of(LinkJson.nonce(json, "write-token")) : Optional.empty(),
                 LinkJson.identity(LinkJson.member(json, "identity")),
                 LinkJson.ownership(json.get("owner")),
-                disks));
+                disks,
+                json.path("checks-hosts").asBoolean()));
     }
 }

@@ -10,6 +10,9 @@
 /// - The primary drains and fences the previous write channel before it opens the next, whether that is
 ///   for another host or for the same host after a lost connection.
 /// - A read waits for overlapping writes that are not yet acknowledged.
+///
+/// If the membership record lists writers, the primary opens a write channel only for those hosts. The record moves
+/// with the primary role, so a fenced host cannot write by reconnecting or after a failover.
 @NullMarked
 package dev.lockstep.colo.volume;
 
