@@ -18,7 +18,12 @@ import picocli.CommandLine.Option;
 /// `lockstep backup run`.
 @Command(
         name = "run",
-        footer = {"", "Example:", "  lockstep backup run --monitor unix:qmp.sock --repo /backups/vm1"},
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep backup run --monitor unix:qmp.sock --repo /backups/vm1",
+            "  lockstep backup run --volume vm1 --repo /backups/vm1   a volume of a cluster, on any host"
+        },
         description = {
             "Back up all disks of a server at one point in time, while they are in use.",
             "",
@@ -93,10 +98,14 @@ final class RunCommand extends RepositoryCommand.WithKey {
 
     @Override
     void execute() throws IOException, InterruptedException {
-        BackupRun.Request request = request();
+        Address source = monitor.volumePrimary();
+        if (skipSecondary && !source.equals(monitor.address())) {
+            System.out.println("skipped: this host is not the volume's primary");
+            return;
+        }
+        BackupRun.Request request = request(source);
         try (Server server = new QmpConnection(
-                monitor.address(),
-                (address, listener) -> monitor.connect(address, MonitorOption.CONNECT_TIMEOUT, listener))) {
+                source, (address, listener) -> monitor.connect(address, MonitorOption.CONNECT_TIMEOUT, listener))) {
             JsonNode pair = BackupRun.pairStatus(server);
             if (skipSecondary && pair != null && pair.path("role").asText().equals("secondary")) {
                 System.out.println("skipped: this node is the secondary");
@@ -112,7 +121,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
         }
     }
 
-    private BackupRun.Request request() throws IOException {
+    private BackupRun.Request request(Address address) throws IOException {
         if (encrypt != (keyFile != null)) {
             throw new UsageError("pass --encrypt and --key-file together");
         }
@@ -122,7 +131,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
         if ((freeze == null) != (thaw == null)) {
             throw new UsageError("pass --freeze and --thaw together");
         }
-        Address address = monitor.address();
+
         return new BackupRun.Request(
                 disks,
                 full,

@@ -28,6 +28,11 @@ public final class AnswerTable {
         return wide ? rows.stream().map(AnswerTable::lines).collect(Collectors.joining("\n\n")) : table;
     }
 
+    /// Formats a list of objects as a table of any width.
+    public static String table(JsonNode list) {
+        return table(list.valueStream().map(AnswerTable::flat).toList());
+    }
+
     /// Returns the scalar values of a tree by dotted path. List elements are numbered.
     private static Map<String, String> flat(JsonNode node) {
         Map<String, String> values = new LinkedHashMap<>();

@@ -1,6 +1,8 @@
 package dev.lockstep.cli.common;
 
+import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
@@ -25,7 +27,7 @@ public final class MonitorOption extends MonitorClientOptions {
     @Option(
             names = "--volume",
             paramLabel = "NAME",
-            description = "Address this volume, if the monitor is that of a cluster host.")
+            description = "Address this volume of a cluster. The default monitor is that of this host's service.")
     private @Nullable String volume;
 
     /// Returns the options for the server that a configuration file describes.
@@ -59,9 +61,28 @@ public final class MonitorOption extends MonitorClientOptions {
         return volume;
     }
 
+    /// Returns the monitor of the host that is the primary of `--volume`, or [#address] without that option.
+    public Address volumePrimary() throws IOException, InterruptedException {
+        Address given = address();
+        if (volume == null) {
+            return given;
+        }
+        try (QmpClient host = QmpClient.connect(given, CONNECT_TIMEOUT, tls(given), new QmpClient.Listener() {})) {
+            ClusterClient cluster = new ClusterClient(
+                    (command, arguments) -> host.execute(command, arguments, CONNECT_TIMEOUT), host::close);
+            String primary = cluster.volume(volume).primary();
+            return cluster.status().hosts().stream()
+                    .filter(each -> each.name().equals(primary))
+                    .findFirst()
+                    .map(each -> Address.parse(each.monitor()))
+                    .orElseThrow(() -> new IOException(
+                            "the volume %s has no primary; `lockstep volume status` shows why".formatted(volume)));
+        }
+    }
+
     @Override
     public boolean isGiven() {
-        return pair != null || super.isGiven();
+        return pair != null || volume != null || super.isGiven();
     }
 
     @Override
@@ -74,7 +95,7 @@ public final class MonitorOption extends MonitorClientOptions {
     @Override
     protected @Nullable ServerConfig config() throws IOException {
         if (pair == null) {
-            return super.config();
+            return volume == null || super.isGiven() ? super.config() : ClusterOption.readDefault();
         }
         if (super.config() != null) {
             throw new UsageError("pass either the name of a pair or --config, not both");

@@ -35,6 +35,8 @@ public final class OptionFile {
     private static final Pattern LINE =
             Pattern.compile("(?:--)?(?<key>\\w[\\w-]*)(?:\\s*(?<sign>[=:])\\s*|\\s+|(?=;)|$)(?<value>.*)");
 
+    private static final Pattern NEEDS_NO_QUOTES = Pattern.compile("[\\w./:=@+,\\[\\]-]+");
+
     /// The `paramLabel` of options whose value is passed to a shell.
     private static final String SHELL_COMMAND = "COMMAND";
 
@@ -101,6 +103,16 @@ public final class OptionFile {
         }
         whole.addAll(scanned.start(), read.options);
         return whole.toArray(String[]::new);
+    }
+
+    /// Quotes a value for a configuration file or a shell.
+    public static String quote(Object value) {
+        String text = value.toString();
+        if (text.contains("'") || text.contains("\n") || text.contains("\r")) {
+            throw new UsageError(
+                    "cannot write %s to the configuration: it contains a quote or a line break".formatted(text));
+        }
+        return NEEDS_NO_QUOTES.matcher(text).matches() ? text : "'" + text + "'";
     }
 
     /// Adds `--config` to a server's command, unless it declares the option itself.

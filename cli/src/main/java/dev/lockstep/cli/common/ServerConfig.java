@@ -36,7 +36,11 @@ public final class ServerConfig {
             "--tls-certificates",
             "--tls-psk",
             "--tls-username",
-            "--tls-hostname");
+            "--tls-hostname",
+            "--control",
+            "--etcd",
+            "--etcd-password",
+            "--etcd-certificates");
 
     private final Path file;
     private final Map<String, List<String>> values;
