@@ -9,6 +9,7 @@ import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
 import java.io.IOException;
@@ -130,8 +131,8 @@ final class Arbitration implements AutoCloseable {
             } catch (InterruptedException _) {
                 return;
             }
-            // Clock events renew the lease.
-            LockSupport.parkNanos(RENEWAL_NANOS);
+            // All nodes of a process wake together, which costs less than one after the other.
+            LockSupport.parkNanos(RENEWAL_NANOS - Math.floorMod(System.nanoTime(), RENEWAL_NANOS));
         }
     }
 
@@ -142,8 +143,10 @@ final class Arbitration implements AutoCloseable {
             arbiter.peerInSync(node.heardNanos().orElseThrow());
         }
         if (node.record().isPresent() && node.name().isPresent()) {
-            actor.post(new Event.MembershipRead(
-                    arbiter.membership(node.record().get().identity().pair())));
+            Nonce volume = node.record().get().identity().pair();
+            Optional<Membership> known = node.membership();
+            boolean current = known.isPresent() && arbiter.confirms(volume, known.get());
+            actor.post(new Event.MembershipRead(current ? known : arbiter.membership(volume)));
         }
         if (node.record().isEmpty()) {
             arbiter.ping();

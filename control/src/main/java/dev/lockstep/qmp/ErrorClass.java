@@ -25,7 +25,7 @@ public enum ErrorClass {
     }
 
     /// The class of a name in an error reply; an unknown one counts as [#GENERIC_ERROR].
-    static ErrorClass of(String wireName) {
+    public static ErrorClass of(String wireName) {
         for (ErrorClass candidate : values()) {
             if (candidate.wireName.equals(wireName)) {
                 return candidate;

@@ -158,12 +158,17 @@ public final class QmpServer implements AutoCloseable {
     /// @hidden
     public void offerVolumes(Volumes offered) {
         volumes = offered;
+        VolumePolls.register(this, offered);
         greeting = greetingLine();
     }
 
     @Nullable
     Volumes volumes() {
         return volumes;
+    }
+
+    boolean isClosed() {
+        return closed;
     }
 
     /// Takes over a client of a host's monitor.

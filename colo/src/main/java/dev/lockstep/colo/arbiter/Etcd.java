@@ -27,6 +27,7 @@ import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
@@ -47,6 +48,9 @@ public final class Etcd implements AutoCloseable {
 
     /// Limit for one request to one member, from connecting to the last byte of the response.
     private final Duration timeout;
+
+    /// Bounds the connections when all volumes of a host fail over at once.
+    private final Semaphore calls = new Semaphore(16, true);
 
     /// The authentication token; empty before the first login.
     private volatile String token = "";
@@ -105,8 +109,10 @@ public final class Etcd implements AutoCloseable {
     }
 
     private HttpClient newHttpClient() throws IOException {
-        HttpClient.Builder builder =
-                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(timeout);
+        HttpClient.Builder builder = HttpClient.newBuilder()
+                .version(HttpClient.Version.HTTP_1_1)
+                .connectTimeout(timeout)
+                .executor(Thread::startVirtualThread);
         Path certificates = options.certificates();
         return certificates == null
                 ? builder.build()
@@ -213,6 +219,15 @@ public final class Etcd implements AutoCloseable {
     }
 
     private <T> T onAnyMember(MemberCall<T> call) throws IOException, InterruptedException {
+        calls.acquire();
+        try {
+            return tryMembers(call);
+        } finally {
+            calls.release();
+        }
+    }
+
+    private <T> T tryMembers(MemberCall<T> call) throws IOException, InterruptedException {
         int first = preferred;
         StringBuilder reasons = new StringBuilder();
         for (int tried = 0; tried < members.size(); tried++) {

@@ -14,6 +14,7 @@ import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /// An arbiter that keeps its state in etcd, under `lockstep/PAIR/`.
 ///
@@ -31,7 +32,9 @@ public final class EtcdArbiter implements Arbiter {
     /// How often a claim is retried whose keys changed between the read and the transaction.
     private static final int ATTEMPTS_MAX = 8;
 
+    private final SharedEtcd shared;
     private final Etcd etcd;
+    private final AtomicBoolean closed = new AtomicBoolean();
     private final ClusterHistory history = new ClusterHistory();
 
     /// The lease of this process; 0 if it has none. Used only by the thread that calls [#renew].
@@ -41,7 +44,8 @@ public final class EtcdArbiter implements Arbiter {
     ///
     /// @throws IOException if the certificates cannot be read or used
     public EtcdArbiter(ArbiterOptions options) throws IOException {
-        this.etcd = new Etcd(options);
+        shared = SharedEtcd.acquire(options);
+        etcd = shared.etcd;
     }
 
     /// The result of a read.
@@ -70,15 +74,20 @@ public final class EtcdArbiter implements Arbiter {
     public void check(Claim claim) throws IOException, InterruptedException {
         View view = read(claim.history().pair());
         require(claim, view);
-        requireNoAlarm(view);
+        requireNoAlarm(view.alarm());
     }
 
     @Override
     public Optional<Membership> membership(Nonce volume) throws IOException, InterruptedException {
         Etcd.Observed observed = etcd.read(PairKeys.range(volume));
         PairKeys keys = PairKeys.parse(volume, observed.response());
-        requireNoAlarm(new View(keys, keys.grant(), alarm(observed)));
+        requireNoAlarm(alarm(observed));
         return keys.membership();
+    }
+
+    @Override
+    public boolean confirms(Nonce volume, Membership record) throws IOException, InterruptedException {
+        return shared.confirms(volume, record, () -> requireNoAlarm(alarm(readPrefix())));
     }
 
     @Override
@@ -192,10 +201,10 @@ public final class EtcdArbiter implements Arbiter {
                 .findFirst();
     }
 
-    private static void requireNoAlarm(View view) throws IOException {
-        if (view.alarm().isPresent()) {
-            throw new IOException("etcd rejects writes because of the alarm %s (see `etcdctl alarm list`)"
-                    .formatted(view.alarm().get()));
+    private static void requireNoAlarm(Optional<String> alarm) throws IOException {
+        if (alarm.isPresent()) {
+            throw new IOException(
+                    "etcd rejects writes because of the alarm %s (see `etcdctl alarm list`)".formatted(alarm.get()));
         }
     }
 
@@ -240,7 +249,7 @@ public final class EtcdArbiter implements Arbiter {
 
     /// Writes the keys that etcd has lost or never had.
     private void repair(Nonce pair, View view) throws IOException, InterruptedException {
-        requireNoAlarm(view);
+        requireNoAlarm(view.alarm());
         if (!view.newestGrant().equals(view.keys().grant())) {
             boolean _ = store(pair, view.newestGrant().orElseThrow(), view.keys(), false);
         }
@@ -267,11 +276,17 @@ public final class EtcdArbiter implements Arbiter {
 
     @Override
     public void ping() throws IOException, InterruptedException {
-        Etcd.Observed _ = etcd.read(Json.object().put("key", Etcd.encode("lockstep/")));
+        Etcd.Observed _ = readPrefix();
+    }
+
+    private Etcd.Observed readPrefix() throws IOException, InterruptedException {
+        return etcd.read(Json.object().put("key", Etcd.encode("lockstep/")));
     }
 
     @Override
     public void close() {
-        etcd.close();
+        if (!closed.getAndSet(true)) {
+            shared.release();
+        }
     }
 }

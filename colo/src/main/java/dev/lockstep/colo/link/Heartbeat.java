@@ -1,6 +1,7 @@
 package dev.lockstep.colo.link;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Nonce;
@@ -10,66 +11,118 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.time.Duration;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/// Sends a primary's heartbeats, on a connection and a platform thread of their own, so that neither a busy
-/// guest nor a slow command delays them.
+/// Sends the heartbeats of one session. A broken connection is reported at once; the state machine detects silence.
 ///
-/// It connects before the session begins, because a busy host may need longer than the heartbeat time-out
-/// to accept a connection. A broken connection is reported at once; the state machine detects silence.
+/// To a host with many volumes they travel on the [HostLink]. To a single node they have a connection and a platform
+/// thread of their own, so that neither a busy guest nor a slow command delays them. That connection is opened before
+/// the session begins, because a busy host may need longer than the heartbeat time-out to accept it.
 final class Heartbeat implements AutoCloseable {
     /// How long one heartbeat waits for its reply before the next is sent.
     private static final Duration REPLY_TIMEOUT = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
 
+    private final Peer peer;
     private final Consumer<Event> post;
-    private final QmpClient client;
-    private final Thread thread;
+
+    /// The connection to a single node; null for a host.
+    private final @Nullable QmpClient client;
+
     private volatile @Nullable Nonce session;
+    private volatile Runnable stop = () -> {};
     private volatile boolean closed;
 
     /// What the last reply reported. Used only by the heartbeat's thread.
     private Optional<String> returnPathFault = Optional.empty();
 
-    /// Connects. Nothing is sent before [#begin].
-    Heartbeat(Peer peer, Duration timeout, Consumer<Event> post) throws IOException, InterruptedException {
+    /// Creates a heartbeat to a host. Nothing is sent before [#begin].
+    Heartbeat(Peer host, Consumer<Event> post) {
+        this.peer = host;
         this.post = post;
-        this.thread = Thread.ofPlatform().daemon().name("colo-heartbeat").unstarted(this::run);
-        this.client = peer.connect(timeout, new QmpClient.Listener() {
-            @Override
-            public void lost(IOException cause) {
-                lose(cause);
-            }
-        });
+        this.client = null;
+    }
+
+    /// Connects to a single node. Nothing is sent before [#begin].
+    Heartbeat(Peer node, Duration timeout, Consumer<Event> post) throws IOException, InterruptedException {
+        this.peer = node;
+        this.post = post;
+        this.client =
+                QmpClient.connect(node.monitor(), timeout, node.tls().client(node.monitor()), new QmpClient.Listener() {
+                    @Override
+                    public void lost(IOException cause) {
+                        lose(cause);
+                    }
+                });
     }
 
     /// Begins to send the heartbeats of a session. It is called once.
     void begin(Nonce begun) {
         session = begun;
-        thread.start();
+        QmpClient own = client;
+        stop = own == null
+                ? HostLink.poll(peer, LinkProtocol.TICK, new OnHostLink(begun))::close
+                : Thread.ofPlatform().daemon().name("colo-heartbeat").start(() -> run(own, begun))::interrupt;
+    }
+
+    private final class OnHostLink implements HostLink.Listener {
+        private final Nonce ticking;
+        private final ObjectNode arguments;
+
+        OnHostLink(Nonce ticking) {
+            this.ticking = ticking;
+            arguments = LinkProtocol.tick(ticking);
+        }
+
+        @Override
+        public ObjectNode arguments() {
+            return arguments;
+        }
+
+        @Override
+        public void replied(JsonNode reply, long sentNanos) throws IOException {
+            report(ticking, reply, sentNanos);
+        }
+
+        @Override
+        public void failed(IOException cause) {
+            if (!(cause instanceof SocketTimeoutException)) {
+                lose(cause);
+            }
+        }
+
+        @Override
+        public void foundNoHost() {
+            lose(new IOException("another program now listens at " + peer.monitor()));
+        }
+
+        @Override
+        public boolean needsConnection() {
+            return true;
+        }
     }
 
     boolean isOpen() {
-        return client.isOpen();
+        return client == null || client.isOpen();
     }
 
     /// Ends it without waiting.
     @Override
     public void close() {
         closed = true;
-        thread.interrupt();
-        client.close();
+        stop.run();
+        if (client != null) {
+            client.close();
+        }
     }
 
-    private void run() {
-        Nonce ticking = Objects.requireNonNull(session);
+    private void run(QmpClient own, Nonce ticking) {
         try {
             long next = System.nanoTime();
             while (!closed) {
-                tick(ticking);
+                tick(own, ticking);
                 next += Timing.TICK_NANOS;
                 pause(next);
                 // A thread that slept through several ticks does not make up for them.
@@ -82,25 +135,28 @@ final class Heartbeat implements AutoCloseable {
         }
     }
 
-    private void tick(Nonce ticking) throws IOException, InterruptedException {
+    private void tick(QmpClient own, Nonce ticking) throws IOException, InterruptedException {
         try {
             long sentNanos = System.nanoTime();
-            JsonNode reply = client.execute(LinkProtocol.TICK, LinkProtocol.tick(ticking), REPLY_TIMEOUT);
-            post.accept(new Event.Heard(ticking));
-            if (LinkProtocol.confirms(reply)) {
-                post.accept(new Event.Confirmed(ticking, sentNanos));
-            }
-            Optional<String> fault = LinkProtocol.returnPathFault(reply);
-            if (!fault.equals(returnPathFault)) {
-                returnPathFault = fault;
-                post.accept(new Event.ReturnPathTested(ticking, fault));
-            }
-            LinkProtocol.bufferUse(reply).ifPresent(use -> post.accept(new Event.Buffered(ticking, use)));
+            report(ticking, own.execute(LinkProtocol.TICK, LinkProtocol.tick(ticking), REPLY_TIMEOUT), sentNanos);
         } catch (QmpException e) {
             throw new IOException("the secondary refuses the heartbeat: " + e.description(), e);
         } catch (SocketTimeoutException _) {
             // Silence, which the machine notices by itself.
         }
+    }
+
+    private void report(Nonce ticking, JsonNode reply, long sentNanos) throws IOException {
+        post.accept(new Event.Heard(ticking));
+        if (LinkProtocol.confirms(reply)) {
+            post.accept(new Event.Confirmed(ticking, sentNanos));
+        }
+        Optional<String> fault = LinkProtocol.returnPathFault(reply);
+        if (!fault.equals(returnPathFault)) {
+            returnPathFault = fault;
+            post.accept(new Event.ReturnPathTested(ticking, fault));
+        }
+        LinkProtocol.bufferUse(reply).ifPresent(use -> post.accept(new Event.Buffered(ticking, use)));
     }
 
     private void pause(long untilNanos) {

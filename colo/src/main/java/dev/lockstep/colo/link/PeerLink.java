@@ -98,6 +98,11 @@ final class PeerLink implements AutoCloseable {
     }
 
     private void openHeartbeat() throws IOException, InterruptedException {
+        if (connect().isHost()) {
+            // A host publishes its own addresses, so its target needs no check.
+            replaceHeartbeat(new Heartbeat(peer, host::post));
+            return;
+        }
         peer.requireTarget(ioTimeout);
         replaceHeartbeat(new Heartbeat(peer, CONNECT_TIMEOUT, host::post));
     }

@@ -335,7 +335,11 @@ final class NodeExports implements HostVolume.Replica {
     public @Nullable String waitingFor() {
         ReplicaState node = actor.get().node();
         if (node.role() == Role.SECONDARY) {
-            return forwarder == null ? null : forwarder.waitingFor();
+            String route = forwarder == null ? null : forwarder.waitingFor();
+            return route == null ? null : node.holdReason().orElse(route);
+        }
+        if (node.holdReason().isPresent()) {
+            return node.holdReason().get();
         }
         if (node.holdsWrites()) {
             return node.settings().arbitrated() && node.settings().onPeerLoss() == OnPeerLoss.CONTINUE

@@ -1,26 +1,14 @@
 package dev.lockstep.colo.volume;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.PairTls;
-import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Member;
-import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.qmp.ErrorClass;
-import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpClient;
-import dev.lockstep.qmp.QmpException;
-import java.io.IOException;
-import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.atomic.AtomicReference;
-import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
+import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -29,24 +17,18 @@ import org.slf4j.LoggerFactory;
 
 /// Finds the primary among other hosts, and keeps a [Volume] routed to it.
 ///
-/// The candidates follow the membership that the local node or any candidate reports. One thread per candidate polls
-/// its monitor. The poll is also the heartbeat of the route: when the primary stops answering or serving, the route's
-/// connections are closed, so that its requests wait for the next route. Without a route, a candidate delays its reply
-/// until it serves.
+/// The candidates follow the membership that the local node or any candidate reports. Each [Candidate] is polled,
+/// and the poll is also the heartbeat of the route: when the primary stops answering or serving, the route's
+/// connections are closed, so that its requests wait for the next route.
 ///
 /// @hidden
 public final class Forwarder implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// The shortest poll interval while there is no route.
-    private static final long WAITING_NANOS = TimeUnit.MILLISECONDS.toNanos(50);
-    private static final Duration POLL_TIMEOUT = Duration.ofSeconds(3);
-
     private final Volume volume;
     private final String pair;
     private final PairTls tls;
     private final BooleanSupplier takesPrimaryRole;
-    private final Signal wake = new Signal();
 
     /// Guards: changes of route, enabled, candidates and membersVersion. It is never held across I/O.
     private final ReentrantLock lock = new ReentrantLock();
@@ -60,9 +42,6 @@ public final class Forwarder implements AutoCloseable {
     private volatile boolean enabled;
     private volatile boolean closed;
 
-    /// Counts the reasons to poll at once.
-    private final AtomicLong pollRequests = new AtomicLong();
-
     /// @param takesPrimaryRole whether the primary is asked to switch over when this host acquires the volume
     Forwarder(String pair, Volume volume, PairTls tls, BooleanSupplier takesPrimaryRole) {
         this.pair = pair;
@@ -74,15 +53,19 @@ public final class Forwarder implements AutoCloseable {
 
     /// Also looks for the primary on these nodes, until a newer membership leaves them out. It does not block.
     public void addCandidates(List<Peer> peers) {
+        add(peers, Candidate::pollDirectly);
+    }
+
+    private void add(List<Peer> peers, Consumer<Candidate> start) {
         lock.lock();
         try {
             for (Peer peer : peers) {
                 if (!closed
                         && candidates.stream().noneMatch(it -> it.peer.monitor().equals(peer.monitor()))) {
-                    Candidate added = new Candidate(peer);
+                    Candidate added = new Candidate(this, volume, peer);
                     candidates =
                             Stream.concat(candidates.stream(), Stream.of(added)).toList();
-                    Thread.ofVirtual().name("colo-forwarder").start(added::run);
+                    start.accept(added);
                 }
             }
         } finally {
@@ -92,7 +75,7 @@ public final class Forwarder implements AutoCloseable {
 
     /// Also looks for the primary on these members, other than this host. It does not block.
     public void addMembers(List<Member> members) {
-        addCandidates(peers(members));
+        add(peers(members), Candidate::pollOnHostLink);
     }
 
     private List<Peer> peers(List<Member> members) {
@@ -122,12 +105,11 @@ public final class Forwarder implements AutoCloseable {
                             && (current == null || !current.peer().equals(it.peer)))
                     .toList();
             candidates = candidates.stream().filter(it -> !dropped.contains(it)).toList();
-            addCandidates(peers);
+            add(peers, Candidate::pollOnHostLink);
         } finally {
             lock.unlock();
         }
-        dropped.forEach(Candidate::disconnect);
-        wake.signal();
+        dropped.forEach(Candidate::stop);
     }
 
     /// Sets whether the volume is routed to other hosts. It does not block.
@@ -147,7 +129,7 @@ public final class Forwarder implements AutoCloseable {
 
     /// Whether a candidate runs a release that does not accept forwarded requests.
     public boolean isUnsupported() {
-        return !candidates.isEmpty() && candidates.stream().allMatch(candidate -> candidate.unsupported);
+        return !candidates.isEmpty() && candidates.stream().allMatch(candidate -> candidate.isUnsupported());
     }
 
     /// Returns the primary that requests go to; empty if there is none.
@@ -162,13 +144,12 @@ public final class Forwarder implements AutoCloseable {
                 : candidates.stream().map(Candidate::describe).collect(Collectors.joining("; ", "a primary (", ")"));
     }
 
-    private boolean needsRoute() {
+    boolean needsRoute() {
         return enabled && route == null;
     }
 
     private void pollSoon() {
-        pollRequests.incrementAndGet();
-        wake.signal();
+        candidates.forEach(Candidate::pollSoon);
     }
 
     /// Ends a route if it is the current one.
@@ -179,7 +160,7 @@ public final class Forwarder implements AutoCloseable {
                 route = null;
                 volume.endRoute(ended);
                 ended.close();
-                candidates.forEach(candidate -> candidate.polled.signal());
+                candidates.forEach(Candidate::routeEnded);
             }
         } finally {
             lock.unlock();
@@ -188,169 +169,60 @@ public final class Forwarder implements AutoCloseable {
 
     @Override
     public void close() {
-        closed = true;
+        lock.lock();
+        try {
+            closed = true;
+        } finally {
+            lock.unlock();
+        }
         setEnabled(false);
-        pollSoon();
-        candidates.forEach(Candidate::disconnect);
+        candidates.forEach(Candidate::stop);
     }
 
-    /// One node that may be the primary.
-    final class Candidate {
-        final Peer peer;
-        private final Signal polled = new Signal();
-        private volatile @Nullable QmpClient client;
-
-        /// A second connection while this host has clients, so that acquiring the volume needs no handshake.
-        private final AtomicReference<@Nullable QmpClient> spare = new AtomicReference<>();
-
-        private volatile String condition = "has not answered yet";
-        private volatile boolean unsupported;
-
-        /// The last poll that has ended: when it began, and what the node offered.
-        private volatile Poll last = new Poll(System.nanoTime(), Optional.empty());
-
-        private record Poll(long beginNanos, Optional<VolumeProtocol.Offer> offer) {}
-
-        private Candidate(Peer peer) {
-            this.peer = peer;
-        }
-
-        private String describe() {
-            return peer.monitor() + " " + condition;
-        }
-
-        private boolean isWanted() {
-            return !closed && candidates.contains(this);
-        }
-
-        private void run() {
-            boolean idle = false;
-            while (isWanted()) {
-                long seen = pollRequests.get();
-                long begin = System.nanoTime();
-                boolean awaits = needsRoute();
-                Optional<VolumeProtocol.Offer> offer = poll(awaits, idle);
-                idle = false;
-                route(offer, begin);
-                last = new Poll(begin, offer);
-                polled.signal();
-                if (client != null && needsRoute()) {
-                    LockSupport.parkNanos(awaits ? begin + WAITING_NANOS - System.nanoTime() : 0);
-                } else if (client == null) {
-                    LockSupport.parkNanos(volume.waiting() > 0 ? WAITING_NANOS : Timing.TICK_NANOS);
-                } else {
-                    idle = !wake.await(() -> pollRequests.get() != seen, Timing.TICK_NANOS);
-                }
-            }
-            disconnect();
-        }
-
-        /// @param awaits whether the node delays its reply until it serves, for at most one tick
-        /// @param idle whether no request has waited for a tick, so that a handshake delays none
-        private Optional<VolumeProtocol.Offer> poll(boolean awaits, boolean idle) {
-            try {
-                QmpClient connection = client;
-                if (connection == null) {
-                    connection = connect();
-                    client = connection;
-                }
-                if (unsupported || !volume.hasClients()) {
-                    closeSpare();
-                } else if (idle && !awaits) {
-                    // The two connections take turns, so that a firewall drops neither for being idle.
-                    QmpClient next = connect();
-                    spare.set(connection);
-                    connection = next;
-                    client = next;
-                }
-                JsonNode reply = connection.execute(
-                        VolumeProtocol.QUERY,
-                        Json.object()
-                                .put("clients", enabled && volume.hasClients())
-                                .put("await", awaits),
-                        POLL_TIMEOUT);
-                unsupported = false;
-                Optional<VolumeProtocol.Offer> offer = VolumeProtocol.decodeOffer(reply);
-                String name = reply.path("pair").asText();
-                condition = !name.equals(pair)
-                        ? "belongs to the pair '%s'".formatted(name)
-                        : offer.isEmpty() ? "is not serving" : "has an outdated disk";
-                if (!name.equals(pair)) {
-                    return Optional.empty();
-                }
-                VolumeProtocol.decodeMembers(reply).ifPresent(it -> follow(it.version(), it.members()));
-                return offer;
-            } catch (QmpException e) {
-                unsupported = e.errorClass() == ErrorClass.COMMAND_NOT_FOUND;
-                condition = unsupported ? "does not accept forwarded requests" : "failed: " + e.description();
-            } catch (IOException | InterruptedException | RuntimeException e) {
-                condition = "is unreachable: " + e.getMessage();
-                unsupported = false;
-                disconnect();
-            }
-            return Optional.empty();
-        }
-
-        private void route(Optional<VolumeProtocol.Offer> offered, long observedNanos) {
-            lock.lock();
-            try {
-                RemoteRoute current = route;
-                boolean ours = current != null && current.peer().equals(peer);
-                Optional<VolumeProtocol.Offer> usable =
-                        offered.filter(it -> enabled && isWanted() && !volume.isSuperseded(it.identity()));
-                if (usable.isEmpty()) {
-                    if (ours) {
-                        endRoute(current);
-                    }
-                    return;
-                }
-                VolumeProtocol.Offer offer = usable.get();
-                // Of two primaries in split brain, the volume stays with the one that it uses.
-                if (current != null && !ours && !offer.identity().descendsFrom(current.identity())) {
-                    return;
-                }
-                if (current == null || !current.token().equals(offer.token())) {
+    /// Routes the volume for what a candidate offers.
+    ///
+    /// @param observedNanos a time before the candidate was asked
+    void route(Candidate candidate, Optional<VolumeProtocol.Offer> offered, long observedNanos) {
+        lock.lock();
+        try {
+            RemoteRoute current = route;
+            boolean ours = current != null && current.peer().equals(candidate.peer);
+            Optional<VolumeProtocol.Offer> usable =
+                    offered.filter(it -> enabled && isCandidate(candidate) && !volume.isSuperseded(it.identity()));
+            if (usable.isEmpty()) {
+                if (ours) {
                     endRoute(current);
-                    current = new RemoteRoute(this, offer, takesPrimaryRole.getAsBoolean());
-                    route = current;
-                    volume.offer(offer.disks());
-                    LOG.info("{}: requests are forwarded to {}", pair, peer.monitor());
                 }
-                volume.useRoute(current, offer.identity(), offer.owner(), observedNanos);
-            } finally {
-                lock.unlock();
+                return;
             }
-        }
-
-        /// Polls, and returns what the node offers; empty if it does not serve or answer, or if the route has ended.
-        Optional<VolumeProtocol.Offer> pollNow(RemoteRoute used) {
-            long asked = System.nanoTime();
-            pollSoon();
-            boolean fresh =
-                    polled.await(() -> !used.equals(route) || last.beginNanos() - asked > 0, POLL_TIMEOUT.toNanos());
-            return fresh && used.equals(route) ? last.offer() : Optional.empty();
-        }
-
-        /// Returns a connection to the node's monitor, which the caller closes.
-        QmpClient connect() throws IOException, InterruptedException {
-            QmpClient open = spare.getAndSet(null);
-            return open != null && open.isOpen() ? open : peer.connect(POLL_TIMEOUT, new QmpClient.Listener() {});
-        }
-
-        private void closeSpare() {
-            QmpClient unused = spare.getAndSet(null);
-            if (unused != null) {
-                unused.close();
+            VolumeProtocol.Offer offer = usable.get();
+            // Of two primaries in split brain, the volume stays with the one that it uses.
+            if (current != null && !ours && !offer.identity().descendsFrom(current.identity())) {
+                return;
             }
-        }
-
-        private void disconnect() {
-            closeSpare();
-            QmpClient connection = client;
-            client = null;
-            if (connection != null) {
-                connection.close();
+            if (current == null || !current.token().equals(offer.token())) {
+                endRoute(current);
+                current = new RemoteRoute(candidate, offer, takesPrimaryRole.getAsBoolean());
+                route = current;
+                volume.offer(offer.disks());
+                LOG.info("{}: requests are forwarded to {}", pair, candidate.peer.monitor());
             }
+            volume.useRoute(current, offer.identity(), offer.owner(), observedNanos);
+        } finally {
+            lock.unlock();
         }
+    }
+
+    boolean isCandidate(Candidate candidate) {
+        return !closed && candidates.contains(candidate);
+    }
+
+    boolean isCurrent(RemoteRoute used) {
+        return used.equals(route);
+    }
+
+    /// Whether this host has clients whose requests go to other hosts.
+    boolean forwardsClients() {
+        return enabled && volume.hasClients();
     }
 }

@@ -39,7 +39,7 @@ final class RemoteRoute implements Route, AutoCloseable {
     /// After this time a request is sent again on a new connection, even if the primary's monitor answers.
     private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(30);
 
-    private final Forwarder.Candidate node;
+    private final Candidate node;
     private final VolumeProtocol.Offer offer;
     private final boolean takesPrimaryRole;
 
@@ -54,7 +54,7 @@ final class RemoteRoute implements Route, AutoCloseable {
     private final Set<QmpClient> commands = ConcurrentHashMap.newKeySet();
     private volatile boolean closed;
 
-    RemoteRoute(Forwarder.Candidate node, VolumeProtocol.Offer offer, boolean takesPrimaryRole) {
+    RemoteRoute(Candidate node, VolumeProtocol.Offer offer, boolean takesPrimaryRole) {
         this.node = node;
         this.offer = offer;
         this.takesPrimaryRole = takesPrimaryRole;

@@ -174,6 +174,11 @@ public final class VolumeProtocol {
         }
     }
 
+    /// Returns the arguments of `colo-query-volume`.
+    static ObjectNode query(boolean clients, boolean await) {
+        return Json.object().put("clients", clients).put("await", await);
+    }
+
     /// Reads the members from the return value of `colo-query-volume`; empty for a pair.
     static Optional<Members> decodeMembers(JsonNode json) throws QmpException {
         if (!json.has("members")) {

@@ -1,0 +1,142 @@
+package dev.lockstep.colo.arbiter;
+
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Nonce;
+import java.io.IOException;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
+
+/// The etcd client that the nodes of a process share, and their view of the membership records.
+///
+/// With more than one node it follows all records through one watch, so an idle node sends etcd nothing. Thread-safe.
+final class SharedEtcd implements EtcdMirror.Listener {
+    private static final String PREFIX = "lockstep/";
+
+    /// How long the outcome of a health check applies.
+    private static final long HEALTH_NANOS = TimeUnit.SECONDS.toNanos(2);
+
+    /// Guards: CLIENTS, and `users` and `mirror` of each.
+    private static final ReentrantLock LOCK = new ReentrantLock();
+
+    private static final Map<ArbiterOptions, SharedEtcd> CLIENTS = new HashMap<>();
+
+    final Etcd etcd;
+    private final ArbiterOptions options;
+    private int users;
+    private @Nullable EtcdMirror mirror;
+
+    /// The valid records, by their keys.
+    private final Map<String, Membership> records = new ConcurrentHashMap<>();
+
+    private volatile boolean watching;
+    private final AtomicLong checkedNanos = new AtomicLong(System.nanoTime() - HEALTH_NANOS);
+    private volatile @Nullable String fault;
+
+    /// Checks that etcd could store a change.
+    interface HealthCheck {
+        void run() throws IOException, InterruptedException;
+    }
+
+    private SharedEtcd(ArbiterOptions options) throws IOException {
+        this.options = options;
+        etcd = new Etcd(options);
+    }
+
+    /// Returns the client for these options. The caller calls [#release] once.
+    static SharedEtcd acquire(ArbiterOptions options) throws IOException {
+        LOCK.lock();
+        try {
+            SharedEtcd shared = CLIENTS.get(options);
+            if (shared == null) {
+                shared = new SharedEtcd(options);
+                CLIENTS.put(options, shared);
+            }
+            shared.users++;
+            return shared;
+        } finally {
+            LOCK.unlock();
+        }
+    }
+
+    void release() {
+        LOCK.lock();
+        try {
+            if (--users == 0) {
+                CLIENTS.remove(options);
+                if (mirror != null) {
+                    mirror.close();
+                }
+                etcd.close();
+            }
+        } finally {
+            LOCK.unlock();
+        }
+    }
+
+    /// Whether the watch has reported this record last. It begins the watch if that is worthwhile.
+    ///
+    /// @param check runs on behalf of all nodes, at most every 2 s
+    /// @throws IOException if the last check has failed
+    boolean confirms(Nonce volume, Membership record, HealthCheck check) throws IOException, InterruptedException {
+        if (!watching && !startWatching()) {
+            return false;
+        }
+        long checked = checkedNanos.get();
+        if (System.nanoTime() - checked >= HEALTH_NANOS && checkedNanos.compareAndSet(checked, System.nanoTime())) {
+            try {
+                check.run();
+                fault = null;
+            } catch (IOException e) {
+                fault = String.valueOf(e.getMessage());
+            }
+        }
+        String reason = fault;
+        if (reason != null) {
+            throw new IOException(reason);
+        }
+        return watching && record.equals(records.get(PairKeys.key(volume, PairKeys.MEMBERS)));
+    }
+
+    private boolean startWatching() {
+        LOCK.lock();
+        try {
+            if (mirror == null && users > 1) {
+                mirror = new EtcdMirror(etcd, PREFIX, this);
+            }
+            return mirror != null;
+        } finally {
+            LOCK.unlock();
+        }
+    }
+
+    @Override
+    public void changed(Map<String, Optional<Etcd.Entry>> changes) {
+        changes.forEach((key, entry) -> {
+            if (key.endsWith("/" + PairKeys.MEMBERS)) {
+                records.compute(
+                        Etcd.encode(key), (_, _) -> entry.map(SharedEtcd::parse).orElse(null));
+            }
+        });
+        watching = true;
+    }
+
+    /// Returns null for an invalid record, which its node then reads and reports.
+    private static @Nullable Membership parse(Etcd.Entry entry) {
+        try {
+            return Membership.parse(entry.value());
+        } catch (IllegalArgumentException _) {
+            return null;
+        }
+    }
+
+    @Override
+    public void unavailable(String reason) {
+        watching = false;
+    }
+}

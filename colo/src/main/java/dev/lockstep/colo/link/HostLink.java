@@ -1,0 +1,290 @@
+package dev.lockstep.colo.link;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
+import dev.lockstep.qmp.VolumePolls;
+import java.io.IOException;
+import java.net.SocketTimeoutException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Iterator;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The one connection over which this process polls all volumes of another host, with one exchange per tick.
+///
+/// The polls are heartbeats, which confirm their sessions individually, and the queries of forwarders. The link has
+/// a platform thread, so that a busy guest does not delay it. It reconnects by itself, and ends with its last poll.
+///
+/// @hidden
+public final class HostLink {
+    /// Receives the outcomes of a poll, on the link's thread. No method blocks.
+    public interface Listener {
+        /// Returns the arguments of the command. They are sent again when another object is returned.
+        ObjectNode arguments();
+
+        /// Receives the return value after every exchange, as the same object while it is unchanged.
+        ///
+        /// @param sentNanos a time before the command ran
+        /// @throws IOException if the value is malformed, which is passed to [#failed]
+        void replied(JsonNode value, long sentNanos) throws IOException;
+
+        /// Receives a [QmpException] of the command, a [SocketTimeoutException] if the host is silent, or the cause
+        /// of a lost connection.
+        void failed(IOException cause);
+
+        /// Reports that the address belongs to a single node. The poll has ended.
+        void foundNoHost();
+
+        /// Whether the end of the connection ends something, so that silence is no reason to reconnect.
+        default boolean needsConnection() {
+            return false;
+        }
+    }
+
+    /// The time-out of an attempt to connect, and of an exchange.
+    private static final Duration TIMEOUT = Duration.ofSeconds(3);
+
+    /// The shortest interval between two exchanges.
+    private static final long INTERVAL_MIN_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
+
+    /// Keeps a command below the size limit of a monitor.
+    private static final int ADDED_MAX = 2000;
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    private static final Map<Destination, HostLink> LINKS = new ConcurrentHashMap<>();
+    private static final AtomicLong NEXT_ID = new AtomicLong();
+
+    private record Destination(Address monitor, PairTls tls) {}
+
+    private final Destination destination;
+    private final Set<Poll> polls = ConcurrentHashMap.newKeySet();
+    private final Thread thread;
+
+    /// The time from the start of the last exchange to the start of the next.
+    private final AtomicLong intervalNanos = new AtomicLong();
+
+    // Used only by the link's thread.
+    private @Nullable QmpClient client;
+
+    /// The polls that the host may know on the current connection, by ID.
+    private final Map<Long, Poll> announced = new HashMap<>();
+
+    private HostLink(Destination destination) {
+        this.destination = destination;
+        thread = Thread.ofPlatform()
+                .daemon()
+                .name("colo-host-link " + destination.monitor())
+                .unstarted(this::run);
+    }
+
+    /// Runs a command on the monitor of a peer's volume at every tick, until the poll is closed. It does not block.
+    public static Poll poll(Peer peer, String command, Listener listener) {
+        AtomicReference<@Nullable Poll> added = new AtomicReference<>();
+        HostLink link = LINKS.compute(new Destination(peer.monitor(), peer.tls()), (destination, known) -> {
+            HostLink used = known == null ? new HostLink(destination) : known;
+            Poll poll = used.new Poll(peer.target().export(), command, listener);
+            used.polls.add(poll);
+            added.set(poll);
+            if (known == null) {
+                used.thread.start();
+            }
+            return used;
+        });
+        link.hurry(0);
+        return Objects.requireNonNull(added.get());
+    }
+
+    /// A command that is repeated.
+    public final class Poll implements AutoCloseable {
+        private final long id = NEXT_ID.incrementAndGet();
+        private final String volume;
+        private final String command;
+        private final Listener listener;
+
+        // Used only by the link's thread.
+        /// The arguments that the host has; null if they must be sent.
+        private @Nullable ObjectNode sent;
+
+        private JsonNode outcome = Json.object();
+
+        private Poll(String volume, String command, Listener listener) {
+            this.volume = volume;
+            this.command = command;
+            this.listener = listener;
+        }
+
+        /// Lets the next exchange begin at most this long after the last one.
+        public void hurry(long nanos) {
+            HostLink.this.hurry(nanos);
+        }
+
+        /// Ends the poll without waiting. Its listener may receive one more outcome.
+        @Override
+        public void close() {
+            if (polls.remove(this)) {
+                hurry(0);
+            }
+        }
+    }
+
+    private void hurry(long nanos) {
+        if (intervalNanos.getAndAccumulate(nanos, Math::min) > nanos) {
+            LockSupport.unpark(thread);
+        }
+    }
+
+    private void run() {
+        try {
+            while (LINKS.compute(destination, (_, _) -> polls.isEmpty() ? null : this) != null) {
+                long begin = System.nanoTime();
+                intervalNanos.set(Timing.TICK_NANOS);
+                exchange(List.copyOf(polls), begin);
+                for (long left = pauseNanos(begin); left > 0; left = pauseNanos(begin)) {
+                    LockSupport.parkNanos(this, left);
+                }
+            }
+        } finally {
+            disconnect();
+        }
+    }
+
+    private long pauseNanos(long begin) {
+        return begin + Math.max(INTERVAL_MIN_NANOS, intervalNanos.get()) - System.nanoTime();
+    }
+
+    private void exchange(List<Poll> current, long begin) {
+        try {
+            QmpClient connection = connect();
+            if (!connection.isHost()) {
+                disconnect();
+                notifyEach(current, poll -> {
+                    polls.remove(poll);
+                    poll.listener.foundNoHost();
+                });
+                return;
+            }
+            ObjectNode changes = changes(current);
+            for (JsonNode outcome : connection.execute(VolumePolls.COMMAND, changes, TIMEOUT)) {
+                Poll poll = announced.get(outcome.path("id").asLong());
+                if (poll != null) {
+                    poll.outcome = outcome;
+                }
+            }
+            notifyEach(current, poll -> report(poll, begin));
+        } catch (SocketTimeoutException e) {
+            // The reply is lost, so the host has to send every outcome again.
+            current.forEach(poll -> poll.sent = null);
+            if (current.stream().noneMatch(poll -> polls.contains(poll) && poll.listener.needsConnection())) {
+                disconnect();
+            }
+            notifyEach(current, poll -> poll.listener.failed(e));
+        } catch (IOException | InterruptedException | RuntimeException e) {
+            disconnect();
+            IOException cause = new IOException(e.getMessage(), e);
+            notifyEach(current, poll -> poll.listener.failed(cause));
+        }
+    }
+
+    private QmpClient connect() throws IOException, InterruptedException {
+        if (client == null) {
+            Address monitor = destination.monitor();
+            client = QmpClient.connect(monitor, TIMEOUT, destination.tls().client(monitor), new QmpClient.Listener() {
+                @Override
+                public void lost(IOException cause) {
+                    hurry(0);
+                }
+            });
+        }
+        return client;
+    }
+
+    /// Returns the polls that have been added, changed or closed since the last exchange.
+    @SuppressWarnings("ReferenceEquality")
+    private ObjectNode changes(List<Poll> current) {
+        ObjectNode changes = Json.object();
+        for (Iterator<Poll> each = announced.values().iterator(); each.hasNext(); ) {
+            Poll poll = each.next();
+            if (!polls.contains(poll)) {
+                changes.withArrayProperty("remove").add(poll.id);
+                each.remove();
+            }
+        }
+        int added = 0;
+        for (Poll poll : current) {
+            ObjectNode arguments = poll.listener.arguments();
+            if (arguments != poll.sent && polls.contains(poll)) {
+                if (added++ == ADDED_MAX) {
+                    hurry(0);
+                    break;
+                }
+                poll.sent = arguments;
+                announced.put(poll.id, poll);
+                changes.withArrayProperty("add")
+                        .addObject()
+                        .put("id", poll.id)
+                        .put("volume", poll.volume)
+                        .put("execute", poll.command)
+                        .set("arguments", arguments);
+            }
+        }
+        return changes;
+    }
+
+    private static void report(Poll poll, long sentNanos) {
+        if (poll.sent == null) {
+            return;
+        }
+        try {
+            JsonNode value = poll.outcome.get("return");
+            if (value == null) {
+                throw new QmpException(
+                        ErrorClass.of(poll.outcome.path("class").asText()),
+                        poll.outcome.path("desc").asText());
+            }
+            poll.listener.replied(value, sentNanos);
+        } catch (IOException e) {
+            poll.listener.failed(e);
+        }
+    }
+
+    /// Notifies the polls that are still open. A fault in one volume's listener does not reach the others.
+    private void notifyEach(List<Poll> current, Consumer<Poll> notification) {
+        for (Poll poll : current) {
+            try {
+                if (polls.contains(poll)) {
+                    notification.accept(poll);
+                }
+            } catch (RuntimeException e) {
+                LOG.error("{}: internal error while polling {}", poll.volume, destination.monitor(), e);
+            }
+        }
+    }
+
+    private void disconnect() {
+        if (client != null) {
+            client.close();
+            client = null;
+        }
+        announced.values().forEach(poll -> poll.sent = null);
+        announced.clear();
+    }
+}

@@ -1,0 +1,249 @@
+package dev.lockstep.colo.volume;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.Signal;
+import dev.lockstep.colo.link.HostLink;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
+import org.jspecify.annotations.Nullable;
+
+/// One node that a [Forwarder] polls because it may be the primary.
+///
+/// The volumes of a host are polled together, on the [HostLink]. A single node is polled by a virtual thread, and
+/// delays its reply until it serves while there is no route.
+final class Candidate implements HostLink.Listener {
+    /// The shortest poll interval while there is no route.
+    private static final long WAITING_NANOS = TimeUnit.MILLISECONDS.toNanos(50);
+
+    private static final Duration POLL_TIMEOUT = Duration.ofSeconds(3);
+    private static final ObjectNode WITH_CLIENTS = VolumeProtocol.query(true, false);
+    private static final ObjectNode WITHOUT_CLIENTS = VolumeProtocol.query(false, false);
+
+    final Peer peer;
+    private final Forwarder forwarder;
+    private final Volume volume;
+    private final Signal polled = new Signal();
+    private final Signal wake = new Signal();
+
+    /// Counts the reasons to poll at once.
+    private final AtomicLong pollRequests = new AtomicLong();
+
+    private volatile HostLink.@Nullable Poll onHostLink;
+    private volatile @Nullable QmpClient client;
+
+    /// A second connection while this host has clients, so that acquiring the volume needs no handshake.
+    private final AtomicReference<@Nullable QmpClient> spare = new AtomicReference<>();
+
+    private volatile String condition = "has not answered yet";
+    private volatile boolean unsupported;
+
+    /// The last poll that has ended.
+    private volatile Poll last = new Poll(System.nanoTime(), null, Optional.empty());
+
+    /// @param beginNanos a time before the node was asked
+    /// @param reply null if there was none
+    private record Poll(long beginNanos, @Nullable JsonNode reply, Optional<VolumeProtocol.Offer> offer) {}
+
+    Candidate(Forwarder forwarder, Volume volume, Peer peer) {
+        this.forwarder = forwarder;
+        this.volume = volume;
+        this.peer = peer;
+    }
+
+    String describe() {
+        return peer.monitor() + " " + condition;
+    }
+
+    /// Whether the node runs a release that does not accept forwarded requests.
+    boolean isUnsupported() {
+        return unsupported;
+    }
+
+    /// Begins to poll a member, which may turn out to be a single node.
+    void pollOnHostLink() {
+        onHostLink = HostLink.poll(peer, VolumeProtocol.QUERY, this);
+    }
+
+    /// Begins to poll a single node.
+    void pollDirectly() {
+        Thread.ofVirtual().name("colo-forwarder").start(this::run);
+    }
+
+    void pollSoon() {
+        pollRequests.incrementAndGet();
+        wake.signal();
+        hurry(0);
+    }
+
+    private void hurry(long nanos) {
+        HostLink.Poll poll = onHostLink;
+        if (poll != null) {
+            poll.hurry(nanos);
+        }
+    }
+
+    void routeEnded() {
+        polled.signal();
+    }
+
+    @Override
+    public ObjectNode arguments() {
+        return forwarder.forwardsClients() ? WITH_CLIENTS : WITHOUT_CLIENTS;
+    }
+
+    @Override
+    @SuppressWarnings("ReferenceEquality")
+    public void replied(JsonNode reply, long sentNanos) throws QmpException {
+        Poll before = last;
+        conclude(new Poll(sentNanos, reply, reply == before.reply() ? before.offer() : decode(reply)));
+    }
+
+    private Optional<VolumeProtocol.Offer> decode(JsonNode reply) throws QmpException {
+        unsupported = false;
+        String name = reply.path("pair").asText();
+        if (!name.equals(peer.target().export())) {
+            condition = "belongs to the pair '%s'".formatted(name);
+            return Optional.empty();
+        }
+        Optional<VolumeProtocol.Offer> offer = VolumeProtocol.decodeOffer(reply);
+        condition = offer.isEmpty() ? "is not serving" : "has an outdated disk";
+        try {
+            VolumeProtocol.decodeMembers(reply).ifPresent(it -> forwarder.follow(it.version(), it.members()));
+        } catch (IllegalArgumentException e) {
+            throw new QmpException("it reports an invalid member: " + e.getMessage());
+        }
+        return offer;
+    }
+
+    @Override
+    public void failed(IOException cause) {
+        fail(cause, System.nanoTime());
+    }
+
+    private void fail(Exception cause, long beginNanos) {
+        boolean lacksCommand = cause instanceof QmpException e && e.errorClass() == ErrorClass.COMMAND_NOT_FOUND;
+        unsupported = lacksCommand && onHostLink == null;
+        if (lacksCommand) {
+            condition = unsupported ? "does not accept forwarded requests" : "runs no replica";
+        } else {
+            condition = cause instanceof QmpException e
+                    ? "failed: " + e.description()
+                    : "is unreachable: " + cause.getMessage();
+        }
+        conclude(new Poll(beginNanos, null, Optional.empty()));
+    }
+
+    private void conclude(Poll poll) {
+        forwarder.route(this, poll.offer(), poll.beginNanos());
+        last = poll;
+        polled.signal();
+        if (volume.waiting() > 0 && poll.reply() != null) {
+            hurry(WAITING_NANOS);
+        }
+    }
+
+    @Override
+    public void foundNoHost() {
+        onHostLink = null;
+        pollDirectly();
+    }
+
+    private void run() {
+        boolean idle = false;
+        while (forwarder.isCandidate(this)) {
+            long seen = pollRequests.get();
+            long begin = System.nanoTime();
+            boolean awaits = forwarder.needsRoute();
+            poll(awaits, idle, begin);
+            idle = false;
+            if (client != null && forwarder.needsRoute()) {
+                LockSupport.parkNanos(awaits ? begin + WAITING_NANOS - System.nanoTime() : 0);
+            } else if (client == null) {
+                LockSupport.parkNanos(volume.waiting() > 0 ? WAITING_NANOS : Timing.TICK_NANOS);
+            } else {
+                idle = !wake.await(() -> pollRequests.get() != seen, Timing.TICK_NANOS);
+            }
+        }
+        disconnect();
+    }
+
+    /// @param awaits whether the node delays its reply until it serves, for at most one tick
+    /// @param idle whether no request has waited for a tick, so that a handshake delays none
+    private void poll(boolean awaits, boolean idle, long beginNanos) {
+        try {
+            QmpClient connection = client;
+            if (connection == null) {
+                connection = connect();
+                client = connection;
+            }
+            if (unsupported || !volume.hasClients()) {
+                closeSpare();
+            } else if (idle && !awaits) {
+                // The two connections take turns, so that a firewall drops neither for being idle.
+                QmpClient next = connect();
+                spare.set(connection);
+                connection = next;
+                client = next;
+            }
+            ObjectNode query = VolumeProtocol.query(forwarder.forwardsClients(), awaits);
+            replied(connection.execute(VolumeProtocol.QUERY, query, POLL_TIMEOUT), beginNanos);
+        } catch (QmpException e) {
+            fail(e, beginNanos);
+        } catch (IOException | InterruptedException | RuntimeException e) {
+            disconnect();
+            fail(e, beginNanos);
+        }
+    }
+
+    /// Polls, and returns what the node offers; empty if it does not serve or answer, or if the route has ended.
+    Optional<VolumeProtocol.Offer> pollNow(RemoteRoute used) {
+        long asked = System.nanoTime();
+        pollSoon();
+        boolean fresh =
+                polled.await(() -> !forwarder.isCurrent(used) || last.beginNanos() - asked > 0, POLL_TIMEOUT.toNanos());
+        return fresh && forwarder.isCurrent(used) ? last.offer() : Optional.empty();
+    }
+
+    /// Returns a connection to the node's monitor, which the caller closes.
+    QmpClient connect() throws IOException, InterruptedException {
+        QmpClient open = spare.getAndSet(null);
+        return open != null && open.isOpen() ? open : peer.connect(POLL_TIMEOUT, new QmpClient.Listener() {});
+    }
+
+    private void closeSpare() {
+        QmpClient unused = spare.getAndSet(null);
+        if (unused != null) {
+            unused.close();
+        }
+    }
+
+    private void disconnect() {
+        closeSpare();
+        QmpClient connection = client;
+        client = null;
+        if (connection != null) {
+            connection.close();
+        }
+    }
+
+    /// Ends the polls of a node that is no longer a candidate. It does not block.
+    void stop() {
+        HostLink.Poll poll = onHostLink;
+        if (poll != null) {
+            poll.close();
+        }
+        pollSoon();
+        disconnect();
+    }
+}

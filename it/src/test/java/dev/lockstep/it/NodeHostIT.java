@@ -1,0 +1,269 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.colo.node.ReplicaNode;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.UnaryOperator;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Runs four hosts with several volumes each in this JVM.
+@NeedsPeers
+final class NodeHostIT {
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
+    private static final int DISK_BYTES = 1 << 20;
+
+    private final List<NodeHost> hosts = new ArrayList<>();
+    private final List<RemoteDevice> clients = new ArrayList<>();
+    private Duration heartbeatTimeout = TIMEOUT;
+    private long counter;
+
+    @TempDir
+    Path directory;
+
+    @SuppressWarnings("NullAway.Init")
+    private Etcd etcd;
+
+    @BeforeEach
+    void startHosts() throws IOException {
+        etcd = new Etcd(directory);
+        for (String name : List.of("a", "b", "c", "d")) {
+            Address export = new Address.Unix(directory.resolve(name + ".sock"));
+            hosts.add(NodeHost.start(new NodeHost.Options(
+                    name, export, Address.loopback(), Address.loopback(), PairTls.NONE, false, etcd.arbiterOptions())));
+        }
+    }
+
+    @AfterEach
+    void stopHosts() {
+        clients.forEach(RemoteDevice::close);
+        hosts.forEach(NodeHost::crash);
+        etcd.close();
+    }
+
+    @Test
+    void clients_keep_their_connections_while_a_replica_moves() throws Exception {
+        create("vm1", 0, UnaryOperator.identity());
+        NodeHost from = hosts.get(0);
+        NodeHost to = hosts.get(3);
+        to.attach("vm1", List.of(hosts.get(1).member()));
+        RemoteDevice reader = connect(from, "vm1");
+        RemoteDevice writer = connect(to, "vm1");
+        writeAndRead(writer, reader);
+
+        ReplicaNode added = startReplica(to, "vm1", members(4), UnaryOperator.identity());
+        replica(from, "vm1").addMember(to.member());
+        until(() -> added.status().state() == State.RUNNING);
+        writeAndRead(writer, reader);
+        replica(from, "vm1").switchover("d");
+        added.removeMember("a", false);
+        from.stopReplica("vm1");
+        writeAndRead(writer, reader);
+        assertEquals(
+                "client",
+                from.execute("vm1", "colo-status", Json.object()).path("role").asText());
+
+        to.stopReplica("vm1");
+        writeAndRead(writer, reader);
+        to.detach("vm1");
+        assertThrows(BlockException.class, writer::flush);
+        assertEquals(Set.of(), to.volumes());
+        reader.flush();
+    }
+
+    @Test
+    void all_volumes_of_a_dead_host_serve_again() throws Exception {
+        heartbeatTimeout = Duration.ofSeconds(2);
+        List<RemoteDevice> devices = new ArrayList<>();
+        for (String volume : List.of("vm1", "vm2", "vm3")) {
+            create(volume, 0, UnaryOperator.identity());
+            hosts.get(3).attach(volume, members(3));
+            devices.add(connect(hosts.get(3), volume));
+            writeAndRead(devices.getLast(), devices.getLast());
+        }
+
+        hosts.get(0).crash();
+
+        for (int i = 0; i < devices.size(); i++) {
+            assertEquals(i + 1, read(devices.get(i)));
+            writeAndRead(devices.get(i), devices.get(i));
+        }
+    }
+
+    @Test
+    void a_hung_disk_and_a_stopped_replica_leave_other_volumes_running() throws Exception {
+        HangingDisks hanging = new HangingDisks();
+        create("hung", 0, hanging);
+        create("vm1", 0, UnaryOperator.identity());
+        create("vm2", 0, UnaryOperator.identity());
+        RemoteDevice healthy = connect(hosts.get(0), "vm1");
+        RemoteDevice stuck = connect(hosts.get(0), "hung");
+        writeAndRead(stuck, stuck);
+
+        try (ExecutorService background = Executors.newVirtualThreadPerTaskExecutor()) {
+            hanging.armed.set(true);
+            Future<?> write = background.submit(() -> {
+                stuck.write(0, ByteBuffer.allocate(4096), WriteFlag.NONE);
+                return null;
+            });
+            try {
+                until(() -> hanging.entered.getCount() == 0);
+                // No replica may have entered its disk on an event loop.
+                assertFalse(hanging.inline.get());
+                hosts.get(1).execute("vm2", "quit", Json.object());
+                until(() -> hosts.get(1).failure("vm2").isPresent());
+                writeAndRead(healthy, connect(hosts.get(1), "vm1"));
+                RemoteDevice forwarded = connect(hosts.get(1), "vm2");
+                writeAndRead(forwarded, forwarded);
+                assertEquals(
+                        State.RUNNING, replica(hosts.get(1), "vm1").status().state());
+            } finally {
+                hanging.release.release(Integer.MAX_VALUE);
+            }
+            write.get();
+        }
+    }
+
+    @Test
+    void a_client_of_the_monitor_selects_a_volume() throws Exception {
+        create("vm1", 1, UnaryOperator.identity());
+        Address monitor = Address.parse(hosts.get(1).member().monitor());
+        QmpClient.Listener deaf = new QmpClient.Listener() {};
+
+        try (QmpClient volume = QmpClient.connect(monitor, TIMEOUT, null, "vm1", deaf);
+                QmpClient host = QmpClient.connect(monitor, TIMEOUT, deaf)) {
+            volume.execute("colo-grow", Json.object().put("size", 2 * DISK_BYTES), TIMEOUT);
+            assertEquals(
+                    "primary",
+                    host.execute("query-volumes", Json.object(), TIMEOUT)
+                            .at("/0/role")
+                            .asText());
+        }
+        until(() -> connect(hosts.get(2), "vm1").size() == 2 * DISK_BYTES);
+        assertEquals(
+                "the host b has no volume 'vm2'",
+                assertThrows(QmpException.class, () -> QmpClient.connect(monitor, TIMEOUT, null, "vm2", deaf))
+                        .description());
+    }
+
+    /// Disks whose writes block once they are armed.
+    private static final class HangingDisks implements UnaryOperator<Gate> {
+        final AtomicBoolean armed = new AtomicBoolean();
+        final AtomicBoolean inline = new AtomicBoolean();
+        final CountDownLatch entered = new CountDownLatch(3);
+        final Semaphore release = new Semaphore(0);
+
+        @Override
+        public Gate apply(Gate disk) {
+            return new Gate(new FilterDevice(disk) {
+                @Override
+                public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+                    if (armed.get()) {
+                        entered.countDown();
+                        release.acquireUninterruptibly();
+                    }
+                    child.write(offset, source, flags);
+                }
+
+                @Override
+                public boolean writeNow(long offset, ByteBuffer source) {
+                    inline.set(true);
+                    return false;
+                }
+            });
+        }
+    }
+
+    private List<Member> members(int count) {
+        return hosts.stream().limit(count).map(NodeHost::member).toList();
+    }
+
+    /// Creates a volume on the first three hosts, and waits until they are in sync.
+    private void create(String volume, int primary, UnaryOperator<Gate> decorator) throws Exception {
+        List<ReplicaNode> nodes = new ArrayList<>();
+        for (NodeHost host : hosts.subList(0, 3)) {
+            nodes.add(startReplica(host, volume, members(3), decorator));
+        }
+        nodes.get(primary).failover(FailoverTo.LATEST, false);
+        until(() -> nodes.stream().allMatch(node -> node.status().state() == State.RUNNING));
+        assertEquals(Role.PRIMARY, nodes.get(primary).status().role());
+    }
+
+    private ReplicaNode startReplica(NodeHost host, String volume, List<Member> members, UnaryOperator<Gate> decorator)
+            throws IOException, InterruptedException {
+        Path image = directory.resolve("%s-%s.raw".formatted(host.member().name(), volume));
+        try (RandomAccessFile file = new RandomAccessFile(image.toFile(), "rw")) {
+            file.setLength(DISK_BYTES);
+        }
+        return host.startReplica(host.replicaOptions(volume, Disks.lone(image, "raw"), members)
+                .heartbeatTimeout(heartbeatTimeout)
+                .ioTimeout(TIMEOUT)
+                .diskDecorator(decorator)
+                .build());
+    }
+
+    private static ReplicaNode replica(NodeHost host, String volume) {
+        return host.replica(volume).orElseThrow();
+    }
+
+    private RemoteDevice connect(NodeHost host, String volume) throws BlockException, InterruptedException {
+        assertTrue(host.awaitServing(volume, TIMEOUT));
+        clients.add(RemoteDevice.open(RemoteOptions.of(host.export(volume))));
+        return clients.getLast();
+    }
+
+    private void writeAndRead(RemoteDevice writer, RemoteDevice reader) throws BlockException {
+        writer.write(0, ByteBuffer.allocate(4096).putLong(0, ++counter), WriteFlag.NONE);
+        writer.flush();
+        assertEquals(counter, read(reader));
+    }
+
+    private static long read(RemoteDevice device) throws BlockException {
+        ByteBuffer block = ByteBuffer.allocate(4096);
+        device.read(0, block);
+        return block.getLong(0);
+    }
+
+    private static void until(Callable<Boolean> condition) {
+        await().pollInterval(Duration.ofMillis(10)).atMost(TIMEOUT).until(condition);
+    }
+}
