@@ -80,3 +80,15 @@ tests:
           - {labels: '{alertname="LockstepVmUnprotected"}', value: 1}
           - {labels: '{alertname="LockstepHubDamaged"}', value: 1}
           - {labels: '{alertname="LockstepHubBehind"}', value: 2}
+
+  - name: a member is lost, and verification later finds a difference
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_pair_role{instance="a", pair="vm1", role="primary"}', values: 1x10}
+      - {series: 'lockstep_pair_member_state{instance="a", pair="vm1", member="c", state="disconnected"}', values: 1x4 stale}
+      - {series: 'lockstep_pair_member_state{instance="a", pair="vm1", member="c", state="in-sync"}', values: _x5 1x5}
+      - {series: 'lockstep_pair_verification_differing_bytes{instance="a", pair="vm1"}', values: 0x7 4096x3}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing, exp_samples: []}
+      - {eval_time: 4m, expr: *firing, exp_samples: [{labels: '{alertname="LockstepMemberNotInSync"}', value: 1}]}
+      - {eval_time: 9m, expr: *firing, exp_samples: [{labels: '{alertname="LockstepCopiesDiffer"}', value: 1}]}

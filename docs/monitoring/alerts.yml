@@ -23,7 +23,7 @@ groups:
         annotations:
           summary: 'Requests to {{ $labels.export }} on {{ $labels.instance }} are failing. Check the disk and the log.'
 
-      # The two rules about primaries need both nodes to be scraped, and pair names that are unique.
+      # The two rules about primaries need all nodes to be scraped, and pair names that are unique.
       - alert: LockstepPairWithoutPrimary
         expr: |
           group by (pair) (last_over_time(lockstep_pair_role[1h]))
@@ -47,7 +47,20 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: 'The pair {{ $labels.pair }} has only one up-to-date disk. Run `lockstep colo status` on {{ $labels.instance }}.'
+          summary: 'A disk of {{ $labels.pair }} is not up to date. Run `lockstep colo status` on {{ $labels.instance }}.'
+
+      - alert: LockstepMemberNotInSync
+        expr: lockstep_pair_member_state{state=~"disconnected|syncing"} and on (job, instance, pair) lockstep_pair_role{role="primary"}
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The member {{ $labels.member }} of {{ $labels.pair }} is {{ $labels.state }}. Run `lockstep colo status` on {{ $labels.instance }}.'
+
+      - alert: LockstepCopiesDiffer
+        expr: lockstep_pair_verification_differing_bytes > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'The copies of {{ $labels.pair }} differ. `lockstep colo verify` lists the ranges, and `--repair` corrects them.'
 
       - alert: LockstepArbiterUnavailable
         expr: lockstep_pair_arbiter{arbiter="unavailable"}

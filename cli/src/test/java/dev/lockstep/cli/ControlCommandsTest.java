@@ -92,6 +92,30 @@ class ControlCommandsTest {
         assertHas("lockstep", run("ctl --config %s query-version", config));
     }
 
+    @ParameterizedTest
+    @CsvSource(delimiter = '|', textBlock = """
+--member a --member b --member c --node a | more than two members need an arbiter
+--member a --member b --node c | --node 'c' is not a member; set --node to one of a, b
+--member a --member b --node a --peer b:1 | --member replaces --peer
+--member a --member b --node a --min-replicas 3 | must be 1 or 2 for a pair
+--node a | --node needs --member
+--verify-every soon | 'soon' is not a time
+""")
+    void a_mistake_in_the_members_is_named(String options, String message) {
+        assertHas(message, run("colo node --name vm1 --disk d --state s --export unix:e --insecure " + options));
+    }
+
+    @Test
+    void init_writes_a_file_for_each_of_three_hosts_only_with_an_arbiter() throws IOException {
+        String init = "colo init --name %s --disk /a --peer-disk /b --peer-disk /c --dir %s alpha bravo charlie";
+        assertHas("1 lockstep colo init: more than two hosts need an arbiter", run(init, "vm1", directory));
+        assertHas("vm1.peer/charlie/* charlie:", run(init + " --arbiter etcd://e:1", "vm1", directory));
+        String third = Files.readString(directory.resolve("vm1.peer/charlie/vm1.pair"));
+        assertHas("disk = /c\n", third);
+        assertHas("node = charlie\nmember = alpha:10820\nmember = bravo:10820\nmember = charlie:10820\n", third);
+        assertHas("ports 10823 and 10824", run(init + " --arbiter etcd://e:1", "vm2", directory));
+    }
+
     @Slow
     @Test
     void mismatched_tls_settings_are_named() throws IOException {

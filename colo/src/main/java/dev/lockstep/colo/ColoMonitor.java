@@ -88,14 +88,23 @@ public final class ColoMonitor implements AutoCloseable {
     /// @param what `role`, `state`, `disk`, `connection` or `arbiter`
     /// @hidden
     public void changed(String pair, String what, String from, String to, String cause) {
-        server.event(
-                CHANGED,
-                Json.object()
-                        .put("name", pair)
-                        .put("what", what)
-                        .put("from", from)
-                        .put("to", to)
-                        .put("cause", cause));
+        server.event(CHANGED, change(pair, what, from, to, cause));
+    }
+
+    /// Emits `COLO_STATE_CHANGED` for the state of a member.
+    ///
+    /// @hidden
+    public void memberChanged(String pair, String member, String from, String to, String cause) {
+        server.event(CHANGED, change(pair, "member", from, to, cause).put("member", member));
+    }
+
+    private static ObjectNode change(String pair, String what, String from, String to, String cause) {
+        return Json.object()
+                .put("name", pair)
+                .put("what", what)
+                .put("from", from)
+                .put("to", to)
+                .put("cause", cause);
     }
 
     /// Emits `COLO_EPOCH` for an epoch that has become durable.

@@ -4,6 +4,8 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
@@ -67,7 +69,9 @@ public record PairCommands(Supplier<Side> side) {
             @Argument("Where to start, in bytes: 0, or `endBytes` of the previous call.")
             long offset,
 
-            @Argument(value = "Copy the ranges that differ to the secondary.", otherwise = "false")
+            @Argument(
+                    value = "Rewrite the ranges that differ: from the majority, or with two copies from the primary.",
+                    otherwise = "false")
             boolean repair) {}
 
     private record Grow(
@@ -75,6 +79,31 @@ public record PairCommands(Supplier<Side> side) {
 
             @Argument("The name of the disk, if the pair has several.") @Nullable
             String disk) {}
+
+    private record Switchover(
+            @Argument(
+                    "The name, host or monitor address of the node that becomes the primary. The default is any that is in sync.")
+            @Nullable
+            String to) {}
+
+    private record AddMember(
+            @Argument("The member's name.") String name,
+
+            @Argument("Its `--listen` address, as the other members reach it.")
+            String listen,
+
+            @Argument("Its `--monitor` address, likewise.") String monitor) {}
+
+    private record RemoveMember(
+            @Argument("The member's name, host or monitor address.")
+            String member,
+
+            @Argument(value = "Remove it even if too few members remain in sync.", otherwise = "false")
+            boolean force) {}
+
+    private record MinReplicas(
+            @Argument("The number of members; 0 for the default.")
+            long count) {}
 
     public List<Command<?>> commands() {
         return List.of(
@@ -134,17 +163,32 @@ public record PairCommands(Supplier<Side> side) {
                         _ -> Json.object().put("rate", side.get().resyncRate())),
                 new Command<>(
                         "colo-verify",
-                        "Compares the disks of both nodes for about one second and returns the ranges that differ.",
+                        "Compares the disks of all nodes for about one second and returns the ranges that differ.",
                         Verify.class,
                         given -> Json.of(side.get().verify(given.offset(), given.repair()))),
                 Command.action(
                         "colo-switchover",
-                        "Swaps the primary and the secondary without data loss.",
-                        Command.Nothing.class,
-                        _ -> side.get().switchover()),
+                        "Moves the primary role to another node without data loss.",
+                        Switchover.class,
+                        this::switchover),
+                Command.action(
+                        "colo-member-add",
+                        "Adds a member to the volume of this primary, which may be a running pair. Its disk will be overwritten.",
+                        AddMember.class,
+                        this::addMember),
+                Command.action(
+                        "colo-member-remove",
+                        "Removes a member from the volume of this primary.",
+                        RemoveMember.class,
+                        this::removeMember),
+                Command.action(
+                        "colo-set-min-replicas",
+                        "Sets how many members must be in sync for writes to proceed.",
+                        MinReplicas.class,
+                        this::setMinReplicas),
                 new Command<>(
                         "colo-grow",
-                        "Grows a disk on both nodes and returns its `size`.",
+                        "Grows a disk on all nodes and returns its `size`.",
                         Grow.class,
                         given -> Json.object()
                                 .put(
@@ -156,6 +200,93 @@ public record PairCommands(Supplier<Side> side) {
         FailoverTo to = given.to() == null ? defaultTarget() : given.to();
         ObjectNode outcome = Json.of(side.get().failover(to, given.force()));
         return given.to() == null ? outcome.put("to", LinkJson.label(to)) : outcome;
+    }
+
+    private void switchover(Switchover given) throws IOException, InterruptedException {
+        String to = given.to();
+        if (to == null) {
+            primary().switchover();
+            return;
+        }
+        Status status = side.get().status();
+        if (!status.members().isEmpty()) {
+            primary().switchover(memberName(to));
+            return;
+        }
+        Status.Peer peer = status.peer();
+        if (peer == null || !isAt(peer.address(), to)) {
+            throw new QmpException("cannot switch over to %s: %s"
+                    .formatted(
+                            to,
+                            peer == null
+                                    ? "this node has no peer"
+                                    : "the peer of this node is %s; name that, or no node".formatted(peer.address())));
+        }
+        side.get().switchover();
+    }
+
+    private void addMember(AddMember given) throws IOException, InterruptedException {
+        Member member;
+        try {
+            member = new Member(
+                    given.name(),
+                    Address.parse(given.listen()).toString(),
+                    Address.parse(given.monitor()).toString());
+        } catch (IllegalArgumentException e) {
+            throw new QmpException("cannot add the member: " + e.getMessage());
+        }
+        primary().addMember(member);
+    }
+
+    private void removeMember(RemoveMember given) throws IOException, InterruptedException {
+        boolean isPair = side.get().status().members().isEmpty();
+        primary().removeMember(isPair ? given.member() : memberName(given.member()), given.force());
+    }
+
+    private void setMinReplicas(MinReplicas given) throws IOException, InterruptedException {
+        if (given.count() < 0 || given.count() > Membership.MEMBERS_MAX) {
+            throw new QmpException(
+                    "the minimum number of replicas must be between 1 and the number of members, or 0 for the default");
+        }
+        primary().setMinReplicas((int) given.count());
+    }
+
+    /// Returns the node, unless it is a secondary that can name its primary.
+    private Side primary() throws QmpException {
+        Status status = side.get().status();
+        for (Status.Replica member : status.members()) {
+            if (status.role() == Role.SECONDARY && member.role().equals("primary")) {
+                throw new QmpException("this node is a secondary; run the command on the primary, %s at %s"
+                        .formatted(member.name(), member.address()));
+            }
+        }
+        return side.get();
+    }
+
+    /// Returns the name of the member that has a name, or else is the only one at a host or an address.
+    private String memberName(String given) throws QmpException {
+        List<Status.Replica> members = side.get().status().members();
+        List<String> names = members.stream().map(Status.Replica::name).toList();
+        List<String> found = names.contains(given)
+                ? List.of(given)
+                : members.stream()
+                        .filter(member ->
+                                isAt(member.address(), given) || member.listen().equals(given))
+                        .map(Status.Replica::name)
+                        .toList();
+        if (found.size() != 1) {
+            throw new QmpException("'%s' is %s; give one of the names %s"
+                    .formatted(
+                            given,
+                            found.isEmpty() ? "not a member" : "the host of several members",
+                            String.join(", ", names)));
+        }
+        return found.getFirst();
+    }
+
+    private static boolean isAt(String address, String hostOrAddress) {
+        String host = address.replaceFirst(":[0-9]+$", "");
+        return List.of(address, host, host.replaceAll("[\\[\\]]", "")).contains(hostOrAddress);
     }
 
     private void resync(Resync given) throws IOException, InterruptedException {

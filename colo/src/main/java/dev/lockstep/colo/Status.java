@@ -22,17 +22,22 @@ import org.jspecify.annotations.Nullable;
 /// @param state the replication state, such as `running`
 /// @param epoch increases with each checkpoint, and is equal on both nodes afterwards
 /// @param generation the ID of the disk's write history, in hexadecimal; null before the first join
-/// @param inSync whether both disks hold the same writes, apart from those in flight; in the state `waiting`,
-///     whether they did when the pair last stopped
-/// @param holdsWrites whether writes are suspended because the peer is lost
+/// @param inSync whether both disks hold the same writes, apart from those in flight; in the state
+///     `waiting`,
+///     whether they did when the pair last stopped. With members: all disks on the primary, and its own
+///     on a secondary
+/// @param holdsWrites whether writes are suspended because the peer is lost, or too few members are
+///     in sync
 /// @param bufferedBytes the size of the active and the hidden disk together; 0 on a primary
 /// @param droppedBytes how much of the primary's writes a failover to the checkpoint would discard: the
 ///     hidden disk's part of `bufferedBytes`
 /// @param buffers `durable` if the buffers survive a restart, otherwise `volatile`; null if there are
 ///     none
 /// @param bufferUse how full the secondary's buffers are, on either node; null if unknown
-/// @param peer the other node; null if there is none
-/// @param sync the progress of the resync; null if none is running
+/// @param peer the other node; null if there is none. With members: on a secondary the primary, and
+///     on the primary the
+///     first member that is not connected, or else the first other one
+/// @param sync the progress of the resync, summed over the members; null if none is running
 /// @param error the fault, as `query-xen-replication-status` reports it; null if there is none
 /// @param advice the recommended action; null if there is none, or the error contains it
 /// @param disks the node's disks
@@ -64,12 +69,19 @@ public record Status(
     ///
     /// @param mode `sync`, `checkpoint` or `colo`
     /// @param disk the disk state, such as `up-to-date`
-    /// @param connection `connected`, `disconnected` or `split-brain`
+    /// @param connection `connected`, `disconnected` or `split-brain`. A primary is `connected` only if
+    ///     all members are
     /// @param arbiter `available` or `unavailable`; null if there is none
-    /// @param outOfSyncBytes how much the next or the running resync has to copy; null on a secondary
-    /// @param canServe whether a client's request would be served now; null on a secondary that does not forward
+    /// @param outOfSyncBytes how much the next or the running resync has to copy, to the member that
+    ///     lacks most; null on a secondary
+    /// @param canServe whether a client's request would be served now; null on a secondary that does not
+    ///     forward
     /// @param hook the last role hook; null if none has run
-    /// @param pairId the random ID that both nodes share and that no role change alters; null before the first join
+    /// @param pairId the random ID that all nodes share and that no role change alters; null before the
+    ///     first join
+    /// @param verification the last complete comparison of the copies; null on a secondary, and before
+    ///     the first one
+    /// @param replicas null for a pair
     public record Health(
             Mode mode,
             DiskState disk,
@@ -79,7 +91,23 @@ public record Status(
             @Nullable Boolean canServe,
             Clients clients,
             @Nullable Hook hook,
-            @Nullable String pairId) {
+            @Nullable String pairId,
+            @Nullable Verification verification,
+            @Nullable Replicas replicas) {
+        /// Creates a report without [#verification] and [#replicas].
+        public Health(
+                Mode mode,
+                DiskState disk,
+                String connection,
+                @Nullable String arbiter,
+                @Nullable Long outOfSyncBytes,
+                @Nullable Boolean canServe,
+                Clients clients,
+                @Nullable Hook hook,
+                @Nullable String pairId) {
+            this(mode, disk, connection, arbiter, outOfSyncBytes, canServe, clients, hook, pairId, null, null);
+        }
+
         /// Creates a report without [#pairId].
         public Health(
                 Mode mode,
@@ -93,6 +121,50 @@ public record Status(
             this(mode, disk, connection, arbiter, outOfSyncBytes, canServe, clients, hook, null);
         }
     }
+
+    /// The members of a volume that has a membership record, or is configured to get one.
+    ///
+    /// @param node this node's name as a member. This key and the following ones are absent for a pair
+    /// @param primary the primary's name, as far as this node knows; null if it knows none
+    /// @param minReplicas below how many members in sync writes wait; null before the first promotion
+    /// @param inSyncReplicas how many members are in sync, the primary included; null on a secondary
+    /// @param holdReason what writes wait for; null if this node knows of nothing
+    /// @param members all members, this node included
+    public record Replicas(
+            String node,
+            @Nullable String primary,
+            @Nullable Integer minReplicas,
+            @Nullable Integer inSyncReplicas,
+            @Nullable String holdReason,
+            List<Replica> members) {}
+
+    /// One member, as a node sees it.
+    ///
+    /// @param role `primary` or `secondary`
+    /// @param state `in-sync`, `syncing` or `disconnected`; a secondary reports `unknown` for the other
+    ///     secondaries
+    /// @param promotable whether the membership record counts it as having every acknowledged write
+    /// @param address its monitor
+    /// @param listen where it receives replicated and forwarded requests
+    /// @param lastHeardMs the time since anything was received from it; null if unknown
+    /// @param sync on the primary, the progress of its resync; null if none is running
+    /// @param error why the primary has no session with it; null if unknown
+    public record Replica(
+            String name,
+            String role,
+            String state,
+            boolean promotable,
+            String address,
+            String listen,
+            @Nullable Long lastHeardMs,
+            @Nullable SyncProgress sync,
+            @Nullable String error) {}
+
+    /// The result of a complete comparison of the copies, by `--verify-every` or `colo verify`.
+    ///
+    /// @param ageSeconds the time since it ended
+    /// @param differingBytes how much differed and was not repaired
+    public record Verification(long ageSeconds, long differingBytes) {}
 
     /// The clients of a node's export.
     ///
@@ -201,6 +273,13 @@ public record Status(
         }
     }
 
+    /// Returns the members of the volume; none for a pair.
+    public List<Replica> members() {
+        return health == null || health.replicas() == null
+                ? List.of()
+                : health.replicas().members();
+    }
+
     /// Returns the role as JSON shows it.
     public String roleLabel() {
         return role.name().toLowerCase(Locale.ROOT);
@@ -240,6 +319,10 @@ public record Status(
                     .put("pairId", health.pairId());
             json.set("clients", Json.of(health.clients()));
             json.set("hook", health.hook() == null ? null : Json.of(health.hook()));
+            json.set("verification", health.verification() == null ? null : Json.of(health.verification()));
+            if (health.replicas() != null) {
+                json.setAll(Json.of(health.replicas()));
+            }
         }
         return json;
     }

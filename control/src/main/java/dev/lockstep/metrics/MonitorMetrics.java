@@ -54,7 +54,14 @@ record MonitorMetrics(ServerState server) {
             families.gauges("lockstep_job", labels, job);
         }
         for (JsonNode pair : server.list("colo-status")) {
-            families.gauges("lockstep_pair", labels("pair", pair, "name"), pair);
+            Labels labels = labels("pair", pair, "name");
+            families.gauges("lockstep_pair", labels, pair);
+            for (JsonNode member : pair.path("members")) {
+                families.gauges(
+                        "lockstep_pair_member",
+                        labels.add("member", member.path("name").asText()),
+                        member);
+            }
         }
         for (JsonNode vm : server.list("vm-status")) {
             families.gauges("lockstep_vm", labels("pair", vm, "name"), vm);

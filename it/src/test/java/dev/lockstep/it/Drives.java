@@ -60,7 +60,7 @@ final class Drives implements AutoCloseable {
 
     /// Starts a server that sees the drives.
     ///
-    /// @param environment additional variables, each as `NAME=VALUE`
+    /// @param environment additional variables, each as `NAME=VALUE`, and then any command that runs the server
     Lockstep start(List<String> environment, String arguments) {
         List<String> command = new ArrayList<>(List.of("-m", "-t", "" + rig.pid(), "env"));
         command.addAll(environment);

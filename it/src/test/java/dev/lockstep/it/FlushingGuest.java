@@ -73,6 +73,15 @@ final class FlushingGuest {
             unflushed.clear();
         }
 
+        /// Reads the blocks that the guest uses, and checks them as [FlushingGuest#check] does.
+        void check() throws BlockException {
+            byte[] content = new byte[DISK_BYTES];
+            for (int offset = 0; offset < DISK_BYTES; offset += REGION_BLOCKS * BLOCK_BYTES) {
+                disk.read(offset, ByteBuffer.wrap(content, offset, USED_BLOCKS * BLOCK_BYTES));
+            }
+            FlushingGuest.this.check(content);
+        }
+
         @Override
         public void close() {
             disk.close();

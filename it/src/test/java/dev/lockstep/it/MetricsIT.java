@@ -37,8 +37,8 @@ class MetricsIT {
         for (String file : Set.of("monitoring.md", "monitoring/alerts.yml", "monitoring/grafana.json")) {
             wanted.addAll(names(Files.readString(Lockstep.ROOT.resolve("docs").resolve(file))));
         }
-        // This pair has no arbiter. MetricsServerTest covers that metric.
-        wanted.remove("lockstep_pair_arbiter");
+        // This pair has no arbiter, no members and no verification. MembersIT covers those metrics.
+        wanted.removeIf(name -> name.matches("lockstep_pair_(arbiter|member_.*|.*_replicas|verification_.*)"));
         // These need a guest. VmSupervisorIT covers them.
         wanted.removeAll(
                 Set.of("lockstep_vm_fault_tolerant", "lockstep_vm_state", "lockstep_vm_checkpoints_pause_seconds"));

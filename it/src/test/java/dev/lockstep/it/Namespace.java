@@ -38,6 +38,38 @@ final class Namespace implements AutoCloseable {
         other.run("sh", "-c", up.formatted(number, 2)).expectSuccess();
     }
 
+    /// Makes this namespace a switch, with the address `10.78.0.1`.
+    void becomeSwitch() {
+        run(
+                        "sh",
+                        "-ec",
+                        "ip link add switch type bridge; ip address add 10.78.0.1/24 dev switch; ip link set switch up; ip link set lo up")
+                .expectSuccess();
+    }
+
+    /// Connects a namespace to this switch, and returns its address, `10.78.0.NUMBER`.
+    String plug(Namespace host, int number) {
+        run(
+                        "sh",
+                        "-ec",
+                        "ip link add cable%1$d type veth peer name cable%1$d netns %2$s; ip link set cable%1$d master switch up"
+                                .formatted(number, host.name))
+                .expectSuccess();
+        host.run(
+                        "sh",
+                        "-ec",
+                        "ip address add 10.78.0.%1$d/24 dev cable%1$d; ip link set cable%1$d up; ip link set lo up"
+                                .formatted(number))
+                .expectSuccess();
+        return "10.78.0." + number;
+    }
+
+    /// Silently drops every packet from and to an address until [#restoreLinks].
+    void cutFrom(String address) {
+        run("sh", "-ec", "iptables -A INPUT -s %1$s -j DROP; iptables -A OUTPUT -d %1$s -j DROP".formatted(address))
+                .expectSuccess();
+    }
+
     /// Silently drops every packet of a veth pair until [#restoreLinks].
     void cut(int number) {
         run(

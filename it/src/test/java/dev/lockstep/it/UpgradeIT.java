@@ -2,6 +2,7 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
@@ -15,13 +16,13 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Random;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Upgrades a pair of each release, one node at a time, under a guest that must see no failure.
-@SoakOnly
 @NeedsPeers
 class UpgradeIT {
     private static final long SEED = Seeds.get();
@@ -40,6 +41,7 @@ class UpgradeIT {
     private Writers guest;
 
     /// The released primary answers EIO while it stops. So it is killed, or else its guest is paused.
+    @SoakOnly
     @ParameterizedTest
     @CsvSource({"true, false", "true, true", "false, false", "false, true"})
     void no_write_fails_or_is_lost(boolean secondaryFirst, boolean paused) throws Exception {
@@ -74,6 +76,7 @@ class UpgradeIT {
         }
     }
 
+    @SoakOnly
     @ParameterizedTest
     @ValueSource(strings = {"1e432fad", PREVIOUS})
     void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
@@ -106,6 +109,7 @@ class UpgradeIT {
     }
 
     /// The guest stays on node b, so its requests are forwarded whenever a is the primary.
+    @SoakOnly
     @ParameterizedTest
     @CsvSource({"a, sync", "b, sync", "a, checkpoint", "b, checkpoint"})
     void a_mixed_pair_forwards_requests_and_switches_over_in_both_directions(String releasedHost, String mode)
@@ -131,6 +135,7 @@ class UpgradeIT {
     }
 
     /// Each node must understand the lease and the grant that the other version stores in etcd.
+    @SoakOnly
     @ParameterizedTest
     @ValueSource(strings = {"a", "b"})
     void a_mixed_pair_fails_over_through_its_arbiter(String releasedHost) throws Exception {
@@ -159,6 +164,70 @@ class UpgradeIT {
             }
         }
         verify(directory.resolve("a.raw"));
+    }
+
+    /// The guest's host is restarted, so it reconnects once. No step may copy to the second node after the upgrade.
+    @Test
+    void a_released_pair_is_upgraded_and_gains_a_third_member() throws Exception {
+        assumeTrue(
+                Peer.run("git", "-C", Lockstep.ROOT.toString(), "cat-file", "-e", PREVIOUS)
+                                .exit()
+                        == 0,
+                "this checkout lacks the history; run git fetch --unshallow");
+        Path released = released(PREVIOUS);
+        createDisks();
+        Path third = Files.write(directory.resolve("c.raw"), new byte[SIZE]);
+        try (Etcd etcd = new Etcd(directory)) {
+            String options = "--heartbeat-timeout 20 --mode sync " + String.join(" ", etcd.options());
+            try (Lockstep oldA = Lockstep.start(released, node("a", "b", options));
+                    Lockstep oldB = Lockstep.start(released, node("b", "a", options))) {
+                promoteA();
+                guest = attach(oldA);
+                awaitWrites();
+                oldB.kill9();
+                try (Lockstep b = Lockstep.start(node("b", "a", options))) {
+                    awaitNodes();
+                    assertEquals(0, oldA.terminate(), oldA::toString);
+                    try (Lockstep a = Lockstep.start(node("a", "b", options))) {
+                        awaitNodes();
+                        awaitWrites();
+                        addThird(options, a, b);
+                    }
+                }
+            }
+        }
+        verify(third);
+        for (String disk : List.of("a.raw", "b.raw")) {
+            assertEquals(-1, Files.mismatch(third, directory.resolve(disk)), disk);
+        }
+    }
+
+    private void addThird(String options, Lockstep a, Lockstep b) throws IOException {
+        boolean isOnA = Pair.status(socket("a.mon")).get("role").asText().equals("primary");
+        String primary = socket(isOnA ? "a.mon" : "b.mon");
+        try (Monitor second = new Monitor(socket(isOnA ? "b.mon" : "a.mon"))) {
+            String member = "c=%s,%s".formatted(socket("c.repl"), socket("c.mon"));
+            Path config = Files.writeString(
+                    directory.resolve("c.pair"), Tool.succeed("colo", "member", "add", member, "--monitor", primary));
+
+            try (Lockstep c = Lockstep.start(
+                    "colo node --name vm1 -f raw --disk %1$s.raw --export unix:%1$s.sock --config %2$s %3$s"
+                            .formatted(directory.resolve("c"), config, options)
+                            .split(" ", -1))) {
+                Tool.succeed("colo", "status", "--wait", "--monitor", primary);
+                assertEquals(3, Pair.status(primary).path("inSyncReplicas").asInt(), () -> "" + a + b + c);
+                awaitWrites();
+                assertEquals(
+                        "running",
+                        second.execute("colo-status", "{}").path("state").asText());
+                assertEquals(
+                        List.of(),
+                        second.events().stream()
+                                .filter(event -> event.at("/data/what").asText().equals("state"))
+                                .toList());
+                pause();
+            }
+        }
     }
 
     private static Path launcher(String host, String releasedHost) {

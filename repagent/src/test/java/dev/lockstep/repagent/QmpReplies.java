@@ -51,12 +51,22 @@ final class QmpReplies {
                 (_, method, _) ->
                         method.getReturnType() == void.class ? null : ReplyTable.sample(method.getGenericReturnType()));
         Map<String, ObjectNode> arguments = Map.of(
-                "colo-grow", Json.object().put("size", 0),
-                "colo-set-resync-rate", Json.object().put("rate", 0),
-                "colo-verify", Json.object().put("offset", 0),
-                "xen-set-replication", Json.of(Map.of("enable", false, "primary", true)));
+                "colo-grow",
+                Json.object().put("size", 0),
+                "colo-set-resync-rate",
+                Json.object().put("rate", 0),
+                "colo-verify",
+                Json.object().put("offset", 0),
+                "colo-member-add",
+                Json.of(Map.of("name", "c", "listen", "c:1", "monitor", "c:2")),
+                "colo-member-remove",
+                Json.object().put("member", ""),
+                "colo-set-min-replicas",
+                Json.object().put("count", 0),
+                "xen-set-replication",
+                Json.of(Map.of("enable", false, "primary", true)));
         Map<String, List<Class<?>>> records = Map.of(
-                "colo-status", List.of(Status.class, Status.Health.class),
+                "colo-status", List.of(Status.class, Status.Health.class, Status.Replicas.class),
                 "colo-failover", List.of(Side.FailoverOutcome.class),
                 "colo-last-pause", List.of(Side.Pause.class),
                 "colo-verify", List.of(Side.Verified.class));

@@ -113,11 +113,12 @@ final class BackupRun {
                     part,
                     objects.prefix() + id + "-" + UUID.randomUUID().toString().substring(0, 8));
         }
-        try (Server peer = pair == null ? null : preparePeer(pair)) {
+        try (Closer connections = new Closer()) {
+            List<Server> peers = pair == null ? List.of() : preparePeers(pair, connections);
             try {
-                return commit(id, plans, histories, copy(id, plans, peer == null ? null : pair));
+                return commit(id, plans, histories, copy(id, plans, peers.isEmpty() ? null : pair));
             } finally {
-                cleanUp(peer);
+                cleanUp(peers);
             }
         }
     }
@@ -151,32 +152,43 @@ final class BackupRun {
         }
     }
 
-    /// Adds the new bitmap on the secondary. Returns its monitor, or null if that was not possible.
-    private @Nullable Server preparePeer(JsonNode pair) throws InterruptedException {
-        Server peer = null;
-        try {
-            if (!isInSync(pair, pair)) {
-                throw new IOException("the pair is not in sync");
+    /// Adds the new bitmaps on each secondary, and returns the monitors of those on which that was possible.
+    private List<Server> preparePeers(JsonNode pair, Closer connections) throws InterruptedException {
+        List<String> addresses = pair.has("members")
+                ? pair.path("members")
+                        .valueStream()
+                        .filter(member -> member.path("role").asText().equals("secondary"))
+                        .map(member -> member.path("address").asText())
+                        .toList()
+                : List.of(pair.at("/peer/address").asText());
+        List<Server> peers = new ArrayList<>();
+        for (String address : addresses) {
+            try {
+                peers.add(preparePeer(pair, address, connections));
+            } catch (IOException | IllegalArgumentException e) {
+                report.accept(
+                        "warning: cannot add a dirty bitmap on the secondary %s(%s), so a backup there will be full"
+                                .formatted(pair.has("members") ? address + " " : "", e.getMessage()));
             }
-            peer = server.connectPeer(Address.parse(pair.at("/peer/address").asText()));
-            if (!peer.query("colo-status").path("generation").equals(pair.path("generation"))) {
-                throw new IOException(
-                        "another node answers at " + pair.at("/peer/address").asText());
-            }
-            ServerObjects peerObjects = new ServerObjects(peer, objects.prefix());
-            peerObjects.removeJobs();
-            for (Source.Part part : bitmaps.keySet()) {
-                peerObjects.addBitmap(part.peerNode(), peerBitmap(part), part.sizeBytes());
-            }
-            return peer;
-        } catch (IOException | IllegalArgumentException e) {
-            if (peer != null) {
-                peer.close();
-            }
-            report.accept("warning: cannot add a dirty bitmap on the secondary (%s), so a backup there will be full"
-                    .formatted(e.getMessage()));
-            return null;
         }
+        return peers;
+    }
+
+    private Server preparePeer(JsonNode pair, String address, Closer connections)
+            throws IOException, InterruptedException {
+        if (!isInSync(pair, pair)) {
+            throw new IOException("the pair is not in sync");
+        }
+        Server peer = connections.add(server.connectPeer(Address.parse(address)));
+        if (!peer.query("colo-status").path("generation").equals(pair.path("generation"))) {
+            throw new IOException("another node answers at " + address);
+        }
+        ServerObjects peerObjects = new ServerObjects(peer, objects.prefix());
+        peerObjects.removeJobs();
+        for (Source.Part part : bitmaps.keySet()) {
+            peerObjects.addBitmap(part.peerNode(), peerBitmap(part), part.sizeBytes());
+        }
+        return peer;
     }
 
     private String peerBitmap(Source.Part part) {
@@ -394,14 +406,14 @@ final class BackupRun {
     }
 
     /// Removes what is no longer needed, after success or failure. The next run repeats a step that fails.
-    private void cleanUp(@Nullable Server peer) {
+    private void cleanUp(List<Server> peers) {
         try {
             Interruption.shield(() -> {
                 // This also rereads the manifest, which decides which bitmaps stay.
                 repository.cleanUp();
                 objects.removeJobs();
                 objects.removeUnusedBitmaps(repository.manifest());
-                if (peer != null) {
+                for (Server peer : peers) {
                     new ServerObjects(peer, objects.prefix()).removeUnusedBitmaps(repository.manifest());
                 }
             });

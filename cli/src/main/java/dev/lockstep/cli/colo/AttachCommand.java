@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.ServerConfig;
@@ -9,6 +10,7 @@ import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.volume.AttachedVolume;
 import dev.lockstep.nbd.Address;
@@ -46,8 +48,8 @@ final class AttachCommand implements Callable<Integer> {
             required = true,
             paramLabel = "FILE",
             description =
-                    "The configuration file of either node, from which the pair's name, the addresses of both nodes and"
-                            + " the TLS options are read. If it listens on 0.0.0.0 or [::], give both nodes' files.")
+                    "The configuration file of any node, from which the volume's name, the addresses of the nodes and"
+                            + " the TLS options are read. If it has a peer line and listens on 0.0.0.0 or [::], give both nodes' files.")
     private List<String> configs = List.of();
 
     @Option(
@@ -110,31 +112,34 @@ final class AttachCommand implements Callable<Integer> {
         });
     }
 
-    private static List<Peer> nodes(List<ServerConfig> files, PairTls tls) {
+    private static List<Peer> nodes(List<ServerConfig> files, PairTls tls) throws IOException {
         Map<Address, Peer> byMonitor = new LinkedHashMap<>();
         String name = required(files.getFirst(), "name");
         for (ServerConfig file : files) {
             if (!required(file, "name").equals(name)) {
                 throw new UsageError("%s and %s describe different pairs".formatted(files.getFirst(), file));
             }
+            for (Member member : file.members()) {
+                Address monitor = Address.parse(member.monitor());
+                byMonitor.putIfAbsent(
+                        monitor, new Peer(new NbdUri(Address.parse(member.listen()), name), monitor, tls));
+            }
+            if (file.get("--member") != null) {
+                continue;
+            }
             for (List<String> keys : List.of(List.of("listen", "monitor"), List.of("peer", "peer-monitor"))) {
                 Address listen = address(file, keys.getFirst());
                 Address monitor = address(file, keys.getLast());
-                if (!isWildcard(listen) && !isWildcard(monitor)) {
+                if (!MemberArgument.isWildcard(listen) && !MemberArgument.isWildcard(monitor)) {
                     byMonitor.putIfAbsent(monitor, new Peer(new NbdUri(listen, name), monitor, tls));
                 }
             }
         }
-        if (byMonitor.size() < 2) {
+        if (byMonitor.size() < 2 && files.getFirst().get("--member") == null) {
             throw new UsageError("%s has the address of only one node; also pass the other node's file with --config"
                     .formatted(files.getFirst()));
         }
         return List.copyOf(byMonitor.values());
-    }
-
-    private static boolean isWildcard(Address address) {
-        return address instanceof Address.Tcp tcp
-                && (tcp.host().equals("0.0.0.0") || tcp.host().equals("::"));
     }
 
     private static Address address(ServerConfig file, String key) {

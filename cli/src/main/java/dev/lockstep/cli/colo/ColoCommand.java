@@ -7,11 +7,12 @@ import picocli.CommandLine.Command;
 /// `lockstep colo`: the commands for a replicated pair.
 @Command(
         name = "colo",
-        description = "Set up, run and control a synchronously replicated pair.",
+        description = "Set up, run and control a synchronously replicated pair, or up to five copies.",
         subcommands = {
             InitCommand.class,
             NodeCommand.class,
             StatusCommand.class,
+            MemberCommand.class,
             SwitchoverCommand.class,
             FailoverCommand.class,
             VerifyCommand.class,
@@ -36,14 +37,15 @@ import picocli.CommandLine.Command;
             "  lockstep colo promote vm1        choose the first primary of a new pair",
             "  lockstep colo status             list the pairs on this host",
             "  lockstep colo switchover vm1     swap the primary and the secondary",
-            "  lockstep colo failover vm1       take over from a primary that is lost"
+            "  lockstep colo failover vm1       take over from a primary that is lost",
+            "  lockstep colo member add vm1 charlie   keep a third copy"
         })
 public final class ColoCommand implements Callable<Integer> {
 
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: init, node, secondary, primary, checkpoint, failover, switchover, status,"
+                "a command is required: init, node, secondary, primary, checkpoint, failover, switchover, status, member,"
                         + " verify, resize, resync or attach");
     }
 }

@@ -27,7 +27,7 @@ import picocli.CommandLine.Option;
             "Without --force it is rejected if the secondary is outdated or inconsistent, restarted during a session, or is"
                     + " still connected to its primary.",
             "",
-            "In a new pair, run `colo promote` once on the node that has the data. The other node's disk is then overwritten."
+            "In a new volume, run `colo promote` once on the node that has the data. The other disks are then overwritten."
         },
         footer = {
             "",
@@ -58,10 +58,12 @@ final class FailoverCommand implements Callable<Integer> {
         if (to != null) {
             arguments.put("to", to.name().toLowerCase(Locale.ROOT));
         }
-        boolean isNew = !monitor.execute("colo-status", Json.object()).hasNonNull("generation");
+        JsonNode status = monitor.execute("colo-status", Json.object());
+        boolean isNew = !status.hasNonNull("generation");
         JsonNode outcome = monitor.execute("colo-failover", arguments);
         if (isNew) {
-            System.out.println("promoted to primary; its disk is copied to the peer");
+            System.out.println("promoted to primary; its disk is copied to "
+                    + (status.has("members") ? "the other members" : "the peer"));
             return 0;
         }
         boolean latest = to == FailoverTo.LATEST || outcome.path("to").asText().equals("latest");

@@ -1,8 +1,11 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.colo.Disks.Disk;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
@@ -13,11 +16,14 @@ import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Locale;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -27,11 +33,13 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "init",
         description = {
-            "Write the configuration and the key for a new synchronous pair or fault-tolerant VM.",
+            "Write the configuration and the key for a new replicated volume or fault-tolerant VM.",
             "",
             "Run this on HOST_A. It writes that host's files to DIR and the files for HOST_B to"
                     + " DIR/NAME.peer, and prints the remaining steps. It starts nothing, does not"
-                    + " touch the disks, and never overwrites a file."
+                    + " touch the disks, and never overwrites a file.",
+            "",
+            "With three to five hosts it needs --arbiter, and the files for each other host are in DIR/NAME.peer/HOST."
         },
         footer = {"", "Example:", "  lockstep colo init --name vm1 --disk /dev/vg0/vm1 alpha bravo"})
 final class InitCommand implements Callable<Integer> {
@@ -47,7 +55,8 @@ final class InitCommand implements Callable<Integer> {
     private static final Path SERVICE_DATA = Path.of("/var/lib/lockstep");
     private static final Path SERVICE_SOCKETS = Path.of("/run/lockstep");
     private static final String CLIENT_GROUP = "lockstep-clients";
-    private static final int FIRST_PORT = 10820;
+    private static final int FIRST_PORT = MemberArgument.DEFAULT_PORT;
+
     private static final int PORTS = 3;
     private static final int PORT_MAX = 65_535;
     private static final int KEY_BYTES = 32;
@@ -69,7 +78,8 @@ final class InitCommand implements Callable<Integer> {
     @Option(
             names = "--peer-disk",
             paramLabel = "[NAME[:FMT]=]IMAGE",
-            description = "The disk on HOST_B, once for each --disk. Default: the same path.")
+            description =
+                    "The disk on the other hosts, once for each --disk; or once for each --disk and each other host, in their order. Default: the same path.")
     private List<Disk> peerDisks = new ArrayList<>();
 
     @Option(
@@ -92,6 +102,12 @@ final class InitCommand implements Callable<Integer> {
             description = "An etcd cluster, for automatic failover. Default: manual failover.")
     private @Nullable String arbiter;
 
+    @Option(
+            names = "--min-replicas",
+            paramLabel = "COUNT",
+            description = "Hold writes while fewer copies are in sync. Default: 1 for two hosts, and 2 for more.")
+    private @Nullable Integer minReplicas;
+
     @Option(names = "--vm", description = "Configure the pair for `lockstep vm` instead of `lockstep colo node`.")
     private boolean vm;
 
@@ -105,8 +121,12 @@ final class InitCommand implements Callable<Integer> {
     @Parameters(index = "0", paramLabel = "HOST_A", description = "The name or IP address of this host.")
     private String hostA = "";
 
-    @Parameters(index = "1", paramLabel = "HOST_B", description = "The name or IP address of the other host.")
-    private String hostB = "";
+    @Parameters(
+            index = "1..*",
+            arity = "1..*",
+            paramLabel = "HOST_B",
+            description = "The names or IP addresses of the other hosts.")
+    private List<String> others = new ArrayList<>();
 
     @Override
     public Integer call() throws IOException {
@@ -120,8 +140,10 @@ final class InitCommand implements Callable<Integer> {
             }
         }
         int first = port == null ? freePorts(directory) : port;
-        String own = options(hostA, hostB, disks, first);
-        String other = options(hostB, hostA, peerDisks.isEmpty() ? disks : peerDisks, first);
+        String own = options(hostA, disks, first);
+        List<String> theirs = others.stream()
+                .map(other -> options(other, disksOf(other), first))
+                .toList();
         byte[] random = new byte[KEY_BYTES];
         new SecureRandom().nextBytes(random);
         String key = name + ":" + HexFormat.of().formatHex(random) + "\n";
@@ -129,7 +151,9 @@ final class InitCommand implements Callable<Integer> {
         // No service of this host needs the second copy of the key.
         Files.createDirectory(
                 peerDirectory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
-        write(peerDirectory, other, key);
+        for (String other : others) {
+            write(Files.createDirectories(directoryOf(other, peerDirectory)), theirs.get(others.indexOf(other)), key);
+        }
         write(directory, own, key);
         printSteps(peerDirectory, first);
         return 0;
@@ -140,14 +164,61 @@ final class InitCommand implements Callable<Integer> {
             throw new UsageError("--name '%s' is invalid: use a letter, then up to 30 letters, digits, '.', '_' and '-'"
                     .formatted(name));
         }
-        if (host(hostA).equalsIgnoreCase(host(hostB))) {
-            throw new UsageError("HOST_A and HOST_B are both '%s': name two different hosts".formatted(hostA));
+        Set<String> distinct = new HashSet<>();
+        for (String each : hosts()) {
+            if (!distinct.add(host(each).toLowerCase(Locale.ROOT))) {
+                throw new UsageError("the host '%s' is given twice: name different hosts".formatted(each));
+            }
         }
-        if (!peerDisks.isEmpty() && peerDisks.size() != disks.size()) {
-            throw new UsageError("pass --peer-disk once for each --disk, or not at all");
+        if (hosts().size() > Membership.MEMBERS_MAX || (vm && !isPair())) {
+            throw new UsageError("%d hosts are too many: a %s has at most %d"
+                    .formatted(hosts().size(), vm ? "fault-tolerant VM" : "volume", vm ? 2 : Membership.MEMBERS_MAX));
+        }
+        if (!isPair() && arbiter == null) {
+            throw new UsageError("more than two hosts need an arbiter: pass --arbiter etcd://HOST:PORT,...");
+        }
+        if (minReplicas != null && (vm || minReplicas < 1 || minReplicas > hosts().size())) {
+            throw new UsageError(
+                    vm
+                            ? "--min-replicas does not apply to --vm"
+                            : "--min-replicas must be between 1 and %d, the number of hosts".formatted(hosts().size()));
+        }
+        if (!List.of(0, disks.size(), disks.size() * others.size()).contains(peerDisks.size())) {
+            throw new UsageError("pass --peer-disk once for each --disk, %sor not at all"
+                    .formatted(isPair() ? "" : "once for each --disk and each other host, "));
         }
         if (port != null && (port < 1 || port > PORT_MAX - PORTS + 1)) {
             throw new UsageError("--port must be between 1 and %d".formatted(PORT_MAX - PORTS + 1));
+        }
+    }
+
+    private List<String> hosts() {
+        return Stream.concat(Stream.of(hostA), others.stream()).toList();
+    }
+
+    private boolean isPair() {
+        return others.size() == 1;
+    }
+
+    private List<Disk> disksOf(String other) {
+        if (peerDisks.isEmpty()) {
+            return disks;
+        }
+        int first = others.indexOf(other) * disks.size() % peerDisks.size();
+        return peerDisks.subList(first, first + disks.size());
+    }
+
+    private Path directoryOf(String other, Path peerDirectory) {
+        return isPair()
+                ? peerDirectory
+                : peerDirectory.resolve(member(other, FIRST_PORT).name());
+    }
+
+    private static Member member(String host, int port) {
+        try {
+            return MemberArgument.parse(host(host), port);
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
         }
     }
 
@@ -183,6 +254,10 @@ final class InitCommand implements Callable<Integer> {
             for (String option : List.of("--listen", "--monitor", "--metrics")) {
                 used.add(String.valueOf(config.get(option)).replaceFirst(".*:", ""));
             }
+            for (Member member : config.members()) {
+                Stream.of(member.listen(), member.monitor())
+                        .forEach(address -> used.add(address.replaceFirst(".*:", "")));
+            }
         }
         return IntStream.iterate(FIRST_PORT, first -> first + PORTS)
                 .filter(first -> IntStream.range(first, first + PORTS).noneMatch(each -> used.contains("" + each)))
@@ -191,12 +266,14 @@ final class InitCommand implements Callable<Integer> {
     }
 
     /// Returns the configuration file of the node on the host `self`.
-    private String options(String self, String peer, List<Disk> given, int first) {
+    private String options(String self, List<Disk> given, int first) {
         // A host's own name often resolves to a loopback address there, so a name is not bound.
         String local = IPV4.matcher(self).matches() || IPV6.matcher(self).matches() ? host(self) : "0.0.0.0";
         List<String> images = given.stream().map(InitCommand::image).toList();
         List<String> lines = new ArrayList<>();
-        lines.add("# Options of `lockstep %s` on %s. Its peer is %s.".formatted(vm ? "vm" : "colo node", self, peer));
+        String peer = self.equals(hostA) ? others.getFirst() : hostA;
+        lines.add("# Options of `lockstep %s` on %s.".formatted(vm ? "vm" : "colo node", self)
+                + (isPair() ? " Its peer is %s.".formatted(peer) : ""));
         lines.add(line("name", name));
         lines.add(line("mode", vm ? "colo" : "sync"));
         given.forEach(disk -> lines.add(line("disk", argument(disk))));
@@ -211,10 +288,21 @@ final class InitCommand implements Callable<Integer> {
             lines.add(line("socket-group", CLIENT_GROUP));
         }
         lines.add("");
-        lines.add(line("listen", local + ":" + first));
-        lines.add(line("monitor", local + ":" + (first + 1)));
-        lines.add(line("peer", host(peer) + ":" + first));
-        lines.add(line("peer-monitor", host(peer) + ":" + (first + 1)));
+        if (isPair()) {
+            lines.add(line("listen", local + ":" + first));
+            lines.add(line("monitor", local + ":" + (first + 1)));
+            lines.add(line("peer", host(peer) + ":" + first));
+            lines.add(line("peer-monitor", host(peer) + ":" + (first + 1)));
+        } else {
+            lines.add(line("node", member(self, first).name()));
+            hosts().forEach(each -> lines.add(line("member", MemberArgument.format(member(each, first)))));
+        }
+        if (minReplicas != null) {
+            lines.add(
+                    isPair()
+                            ? line("on-peer-loss", minReplicas == 1 ? "continue" : "stop")
+                            : line("min-replicas", minReplicas));
+        }
         lines.add(line("tls-psk", directory().resolve(name + ".psk")));
         lines.add(line("tls-username", name));
         if (arbiter != null) {
@@ -251,7 +339,7 @@ final class InitCommand implements Callable<Integer> {
         return image.startsWith("/") && !image.startsWith("/dev/");
     }
 
-    private static String line(String key, Object value) {
+    static String line(String key, Object value) {
         return key + " = " + quote(value);
     }
 
@@ -316,36 +404,41 @@ final class InitCommand implements Callable<Integer> {
         System.out.printf(
                 """
                 Wrote the configuration of %1$s to %3$s, and that of %2$s to %4$s.
-                The disks must exist on both hosts and have the same size. Allow TCP ports %9$d and %10$d between the hosts.
+                The disks must exist on %14$s hosts and have the same size. Allow TCP ports %9$d and %10$d between the hosts.
                 %13$s
                 1. Copy the configuration and the key to %2$s:
-                     scp -p %4$s/* %5$s:%3$s/
+                     %5$s
                 2. Start the node on %1$s:
                      %6$s
                 3. Start the node on %2$s:
                      %6$s
-                4. Promote the node whose data you want to keep. Warning: this overwrites the other host's disk.
+                4. Promote the node whose data you want to keep. Warning: this overwrites %15$s.
                      lockstep %12$s %7$s
 
                 %8$s
                 'lockstep colo status %7$s' and the status page on port %11$d show the progress of the first resync.
                 """,
                 hostA,
-                hostB,
+                String.join(", ", others),
                 quote(directory()),
                 quote(peerDirectory),
-                host(hostB),
+                others.stream()
+                        .map(other -> "scp -p %s/* %s:%s/"
+                                .formatted(quote(directoryOf(other, peerDirectory)), host(other), quote(directory())))
+                        .collect(Collectors.joining("\n     ")),
                 startCommand(),
                 pair,
                 vm
                         ? "The guest then boots. 'lockstep vm status --wait %s' waits until it is protected."
                                 .formatted(pair)
-                        : "Then connect the guest to %s on either host.".formatted(socket()),
+                        : "Then connect the guest to %s on %s host.".formatted(socket(), isPair() ? "either" : "any"),
                 first,
                 first + 1,
                 first + 2,
                 vm ? "vm promote" : "colo promote",
-                vm && isService() ? serviceOfVm() : "");
+                vm && isService() ? serviceOfVm() : "",
+                isPair() ? "both" : "all",
+                isPair() ? "the other host's disk" : "the disks of the other hosts");
 
         if (isService()) {
             if (!vm) {

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.colo;
 
+import dev.lockstep.cli.common.Converters;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import java.io.IOException;
@@ -8,20 +9,23 @@ import java.util.Optional;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
+import picocli.CommandLine.ITypeConverter;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Spec;
+import picocli.CommandLine.TypeConversionException;
 
 /// `lockstep colo node`.
 @Command(
         name = "node",
         description = {
-            "Run one node of a replicated pair, choosing its role automatically.",
+            "Run one node of a replicated volume, choosing its role automatically.",
             "",
-            "Run this command on both hosts, with the local and peer addresses swapped. The last primary resumes that role"
+            "Run this command on each host: with a --member for each of two to five hosts, or for a pair, with the local"
+                    + " and peer addresses swapped. The last primary resumes that role"
                     + " unless its peer has been promoted since. After an outage the primary reconnects and copies only the"
-                    + " out-of-sync blocks. For two new disks, start both nodes and run `lockstep colo promote` on the one"
+                    + " out-of-sync blocks. For new disks, start all nodes and run `lockstep colo promote` on the one"
                     + " that has the data.",
             "",
             "In sync and checkpoint mode, clients can connect to either node and stay connected through a switchover or a"
@@ -38,6 +42,11 @@ import picocli.CommandLine.Spec;
             "Example, on host A:",
             "  lockstep colo node --name vm1 --disk vm1.raw -f raw --mode sync --tls-psk keys.psk \\",
             "      --listen A:10809 --monitor A:4444 --peer B:10809 --peer-monitor B:4444 \\",
+            "      --export unix:/run/vm1.sock",
+            "",
+            "With three copies, on the hosts A, B and C:",
+            "  lockstep colo node --name vm1 --disk vm1.raw -f raw --mode sync --tls-psk keys.psk \\",
+            "      --member A --member B --member C --arbiter etcd://A:2379,B:2379,C:2379 \\",
             "      --export unix:/run/vm1.sock"
         })
 final class NodeCommand implements Callable<Integer> {
@@ -56,12 +65,34 @@ final class NodeCommand implements Callable<Integer> {
                     + " A node that is restarted meanwhile is not fenced. Default: 10.")
     private @Nullable Duration fenceDelay;
 
+    @Option(
+            names = "--verify-every",
+            paramLabel = "TIME",
+            converter = Interval.class,
+            description =
+                    "As the primary, compare all copies in the background this often, at a limited rate: seconds, or a"
+                            + " number with m, h or d. The status reports differences; `colo verify --repair` corrects them. Default: never.")
+    private @Nullable Duration verifyEvery;
+
     @Mixin
     private VhostUserOption vhostUser = new VhostUserOption();
 
     @Spec
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
+
+    /// Reads seconds, or a number with a larger unit.
+    static final class Interval implements ITypeConverter<Duration> {
+        @Override
+        public Duration convert(String text) {
+            try {
+                return Converters.span(text).orElseGet(() -> Converters.seconds(text));
+            } catch (IllegalArgumentException _) {
+                throw new TypeConversionException(
+                        "'%s' is not a time: write for example 3600, 90m, 24h or 7d".formatted(text));
+            }
+        }
+    }
 
     @Override
     public Integer call() throws IOException, InterruptedException {
@@ -76,6 +107,8 @@ final class NodeCommand implements Callable<Integer> {
 
     private void addTo(NodeOptions.Builder builder) {
         builder.primaryFollowsWriter(primaryFollowsWriter);
+
+        Optional.ofNullable(verifyEvery).ifPresent(builder::verifyEvery);
         Optional.ofNullable(fenceDelay).ifPresent(builder::fenceDelay);
     }
 }

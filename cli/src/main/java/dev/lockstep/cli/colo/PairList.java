@@ -14,6 +14,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
+import java.util.stream.Collectors;
 
 /// `lockstep colo status` without arguments: the status of every pair configured on this host.
 final class PairList {
@@ -57,6 +58,14 @@ final class PairList {
         return Json.object().put("name", name).put("state", UNREACHABLE).put("error", error);
     }
 
+    private static String otherMembers(JsonNode status) {
+        return status.path("members")
+                .valueStream()
+                .map(member -> member.path("name").asText())
+                .filter(name -> !name.equals(status.path("node").asText()))
+                .collect(Collectors.joining(","));
+    }
+
     /// Returns a table with one row per pair, followed by the errors and recommended actions.
     static String format(ArrayNode pairs) {
         ArrayNode rows = Json.array();
@@ -69,7 +78,11 @@ final class PairList {
                     .put("STATE", pair.path("state").asText())
                     .put("DISK", pair.path("disk").asText("-"))
                     .put("CONNECTION", pair.path("connection").asText("-"))
-                    .put("PEER", pair.path("peer").path("address").asText("-"));
+                    .put(
+                            "PEER",
+                            pair.has("members")
+                                    ? otherMembers(pair)
+                                    : pair.path("peer").path("address").asText("-"));
             for (String key : List.of("error", "advice")) {
                 if (pair.path(key).isTextual()) {
                     notes.append('\n')

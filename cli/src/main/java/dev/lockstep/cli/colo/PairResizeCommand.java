@@ -16,10 +16,10 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "resize",
         description = {
-            "Grow a disk of a running pair on both nodes.",
+            "Grow a disk of a running volume on all nodes.",
             "",
-            "Run it on the primary. Both nodes must have been started with `lockstep colo node`, and keep their roles."
-                    + " If the disk is a block device, first extend it to SIZE on both hosts.",
+            "In a pair, run it on the primary. All nodes must have been started with `lockstep colo node`, and keep their roles."
+                    + " If the disk is a block device, first extend it to SIZE on all hosts.",
             "",
             "In sync and checkpoint mode, clients stay connected and their requests pause briefly. In colo mode they are"
                     + " disconnected. A client sees the new size when it next connects.",
@@ -40,7 +40,10 @@ final class PairResizeCommand implements Callable<Integer> {
 
     @Override
     public Integer call() throws IOException, InterruptedException {
-        JsonNode status = monitor.execute("colo-status", Json.object());
+        JsonNode status;
+        try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
+            status = primary.status();
+        }
         if (!status.path("role").asText().equals("primary")) {
             throw new IOException("cannot resize: this node is the secondary; run the command on the primary");
         }
@@ -50,7 +53,9 @@ final class PairResizeCommand implements Callable<Integer> {
                     "cannot resize: the disk already has %d bytes, and a pair's disk cannot shrink".formatted(before));
         }
         JsonNode _ = RunningPair.await("lockstep colo resize", this::grown);
-        System.out.printf("%s: both disks have %d bytes%n", status.path("name").asText(), size.count());
+        System.out.printf(
+                "%s: %s disks have %d bytes%n",
+                status.path("name").asText(), status.has("members") ? "all" : "both", size.count());
         return 0;
     }
 
@@ -67,8 +72,10 @@ final class PairResizeCommand implements Callable<Integer> {
     }
 
     private long grow(long bytes) throws IOException, InterruptedException {
-        return monitor.execute("colo-grow", Json.object().put("disk", disk).put("size", bytes))
-                .path("size")
-                .asLong();
+        try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
+            return primary.execute("colo-grow", Json.object().put("disk", disk).put("size", bytes))
+                    .path("size")
+                    .asLong();
+        }
     }
 }

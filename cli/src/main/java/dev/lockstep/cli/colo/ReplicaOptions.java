@@ -78,11 +78,9 @@ final class ReplicaOptions {
 
     @Option(
             names = "--monitor",
-            required = true,
             paramLabel = "ADDRESS",
-            description = "Where this node's QMP monitor listens.")
-    @SuppressWarnings("NullAway.Init")
-    private Address monitor;
+            description = "Where this node's QMP monitor listens. Required without --member.")
+    private @Nullable Address monitor;
 
     @Option(
             names = "--state",
@@ -197,6 +195,18 @@ final class ReplicaOptions {
         return export;
     }
 
+    boolean hasMonitor() {
+        return monitor != null;
+    }
+
+    boolean hasArbiter() {
+        return arbiter != null;
+    }
+
+    OnPeerLoss onPeerLoss() {
+        return onPeerLoss;
+    }
+
     /// Runs a node until its process ends.
     ///
     /// @param more adds the options of one command
@@ -218,7 +228,9 @@ final class ReplicaOptions {
             socketAccess.applyTo(List.of(export), server.closing());
             Side node = server.node();
             started.accept(node);
-            Sides.printPort(command, "--monitor", monitor, node.status().monitor());
+            if (monitor != null) {
+                Sides.printPort(command, "--monitor", monitor, node.status().monitor());
+            }
             metrics.serve(node::execute, server.closing());
             return new ServerProcess.Server(Sides.readyLine(node.guestExports()), server.ending(), server.closing());
         });
@@ -227,7 +239,6 @@ final class ReplicaOptions {
     private NodeOptions.Builder builder() {
         NodeOptions.Builder builder = NodeOptions.builder(name, disks())
                 .export(export.absolute())
-                .monitor(monitor.absolute())
                 .state(state())
                 .onPeerLoss(onPeerLoss)
                 .ioTimeout(ioTimeout)
@@ -236,6 +247,7 @@ final class ReplicaOptions {
                 .force(force)
                 .insecure(insecure)
                 .tls(tls.tls());
+        Optional.ofNullable(monitor).map(Address::absolute).ifPresent(builder::monitor);
         Optional.ofNullable(mode).ifPresent(builder::mode);
         Optional.ofNullable(checkpointEvery).ifPresent(builder::checkpointEvery);
         Optional.ofNullable(onFullBuffers).ifPresent(builder::onFullBuffers);

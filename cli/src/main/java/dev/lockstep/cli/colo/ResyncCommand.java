@@ -91,7 +91,11 @@ final class ResyncCommand implements Callable<Integer> {
         } else if (secondary != null || secondaryMonitor != null) {
             throw new UsageError("pass both --secondary and --secondary-monitor, or neither to use the node's peer");
         }
-        try (QmpClient client = monitor.connect()) {
+        try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
+            QmpClient client = primary.client();
+            if (primary.hasMembers() && secondary != null) {
+                throw new UsageError("--secondary is only for a pair; run `lockstep colo member add` instead");
+            }
             if (rate != null) {
                 String state = setRate(client, rate.count());
                 if (state.equals(State.DEGRADED.label()) || force || secondary != null) {
@@ -101,6 +105,15 @@ final class ResyncCommand implements Callable<Integer> {
                 }
             } else {
                 start(client, arguments);
+            }
+            if (primary.hasMembers()) {
+                if (wait) {
+                    JsonNode _ = RunningPair.await(
+                            spec.qualifiedName(), () -> primary.execute("colo-status", Json.object()));
+                }
+                System.out.println(
+                        wait ? "all members are in sync" : "the primary reconnects to each member that has no session");
+                return 0;
             }
             boolean complete = awaitCopy(client);
             System.out.printf(

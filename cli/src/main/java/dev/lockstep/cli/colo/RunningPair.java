@@ -34,7 +34,7 @@ final class RunningPair {
             if (status.path("sync").path("secondsLeft").asLong() > 0) {
                 report.print(status.path("sync"));
             }
-            if (state.equals(State.SYNCING.label())) {
+            if (state.equals(State.SYNCING.label()) || status.path("sync").isObject()) {
                 since = System.nanoTime();
             } else if (System.nanoTime() - since >= TIMEOUT.toNanos()) {
                 throw new IOException(

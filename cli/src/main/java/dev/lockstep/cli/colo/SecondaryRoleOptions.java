@@ -16,13 +16,12 @@ import picocli.CommandLine.Option;
 final class SecondaryRoleOptions {
     @Option(
             names = "--listen",
-            required = true,
             paramLabel = "ADDRESS",
             description =
                     "Where this node accepts replicated writes and forwarded requests from other hosts. Port 0, here or"
-                            + " in --monitor, takes a free port, which is printed on standard error and by `colo status`.")
-    @SuppressWarnings("NullAway.Init")
-    private Address listen;
+                            + " in --monitor, takes a free port, which is printed on standard error and by `colo status`."
+                            + " Required without --member.")
+    private @Nullable Address listen;
 
     @Option(
             names = "--buffers",
@@ -71,9 +70,14 @@ final class SecondaryRoleOptions {
             description = "Kill a hook that runs longer than this. Default: 60.")
     private Duration hookTimeout = NodeOptions.HOOK_TIMEOUT_DEFAULT;
 
+    boolean hasListen() {
+        return listen != null;
+    }
+
     /// Adds these options to a node's.
     void addTo(NodeOptions.Builder builder) {
-        builder.listen(listen.absolute()).keepDiverged(keepDiverged).hookTimeout(hookTimeout);
+        Optional.ofNullable(listen).map(Address::absolute).ifPresent(builder::listen);
+        builder.keepDiverged(keepDiverged).hookTimeout(hookTimeout);
         if (buffers != null) {
             builder.buffers(Buffers.parse(buffers, durable));
         } else if (durable) {
@@ -85,7 +89,9 @@ final class SecondaryRoleOptions {
 
     /// Prints the port of `--listen` if any free one was asked for.
     void reportPort(String command, Side node) {
-        Sides.printPort(
-                command, "--listen", listen, String.valueOf(node.status().listen()));
+        if (listen != null) {
+            Sides.printPort(
+                    command, "--listen", listen, String.valueOf(node.status().listen()));
+        }
     }
 }

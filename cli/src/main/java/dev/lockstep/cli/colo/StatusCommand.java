@@ -7,6 +7,7 @@ import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -18,14 +19,15 @@ import picocli.CommandLine.Option;
 @Command(
         name = "status",
         description = {
-            "Show a node's role, state, disk, peer and clients, and what to do about a fault.",
+            "Show a node's role, state, disk, peer or members, and clients, and what to do about a fault.",
             "",
             "Without a pair's name, --config or --monitor, list all pairs configured in /etc/lockstep;"
                     + " --json then prints an array.",
             "",
             "With --json, a node's status is one object with at least role, state (waiting, syncing, running, degraded,"
                     + " failing-over, stale, inconsistent, failed), epoch, generation, inSync,"
-                    + " holdsWrites, bufferedBytes and peer (address, connected, lastHeardMs; or null)."
+                    + " holdsWrites, bufferedBytes and peer (address, connected, lastHeardMs; or null). With members it also has node, primary, minReplicas,"
+                    + " inSyncReplicas, holdReason and members."
         },
         footer = {
             "",
@@ -113,13 +115,30 @@ final class StatusCommand implements Callable<Integer> {
                     "%d of %d bytes (%.0f %%) used since the checkpoint"
                             .formatted(held, limit, PERCENT * held / limit));
         }
-        line(text, "peer", peer(status.path("peer")));
-        if (status.path("policy").isObject()) {
+        if (status.has("members")) {
+            members(text, status);
+        } else {
+            line(text, "peer", peer(status.path("peer")));
+        }
+        if (status.path("policy").isObject() && !status.has("members")) {
             line(text, "peer lost", policy(status.path("policy")));
         }
         JsonNode sync = status.path("sync");
-        if (sync.isObject()) {
+        if (sync.isObject() && !status.has("members")) {
             line(text, "copied", SyncReport.text(sync));
+        }
+        JsonNode verification = status.path("verification");
+        if (verification.isObject()) {
+            long differing = verification.path("differingBytes").asLong();
+            line(
+                    text,
+                    "verified",
+                    "%d s ago: %s"
+                            .formatted(
+                                    verification.path("ageSeconds").asLong(),
+                                    differing == 0
+                                            ? "the copies are equal"
+                                            : differing + " bytes differ; run `lockstep colo verify`"));
         }
         clients(text, status);
         JsonNode hook = status.path("hook");
@@ -151,12 +170,43 @@ final class StatusCommand implements Callable<Integer> {
 
     /// A waiting node cannot know whether its peer has been written to since both stopped.
     private static String inSync(JsonNode status) {
+        if (status.path("inSyncReplicas").isNumber()) {
+            return "%d of %d members; writes need %d"
+                    .formatted(
+                            status.path("inSyncReplicas").asInt(),
+                            status.path("members").size(),
+                            status.path("minReplicas").asInt());
+        }
         if (!status.path("inSync").asBoolean()) {
             return "no";
         }
         return status.path("state").asText().equals(State.RUNNING.label())
                 ? "yes"
                 : "at the last clean stop; unknown until the peer connects";
+    }
+
+    private static void members(StringBuilder text, JsonNode status) {
+        for (JsonNode member : status.path("members")) {
+            String name = member.path("name").asText();
+            List<String> facts = new ArrayList<>(List.of(member.path("role").asText()));
+            if (!member.path("state").asText().equals("unknown")) {
+                facts.add(member.path("state").asText());
+            }
+            if (member.path("sync").isObject()) {
+                facts.add("copied " + SyncReport.text(member.path("sync")));
+            }
+            facts.add(
+                    name.equals(status.path("node").asText())
+                            ? "this node"
+                            : member.path("address").asText());
+            String error = member.path("error").isTextual()
+                    ? " (%s)".formatted(member.path("error").asText())
+                    : "";
+            line(text, "member", name + ": " + String.join(", ", facts) + error);
+        }
+        if (status.path("holdReason").isTextual()) {
+            line(text, "writes", "wait for " + status.path("holdReason").asText());
+        }
     }
 
     private static void clients(StringBuilder text, JsonNode status) {
@@ -212,6 +262,21 @@ final class StatusCommand implements Callable<Integer> {
 
     private static String sentence(JsonNode status) {
         String label = status.path("state").asText();
+        if (status.has("members")
+                && status.path("role").asText().equals("primary")
+                && !label.equals(State.FAILED.label())) {
+            int copies = status.path("inSyncReplicas").asInt();
+            return status.path("holdsWrites").asBoolean()
+                    ? "is holding writes"
+                    : "is serving with %d of %d copies in sync"
+                            .formatted(copies, status.path("members").size());
+        }
+        if (status.has("members") && label.equals(State.WAITING.label())) {
+            return "is waiting for a primary";
+        }
+        if (status.has("members") && label.equals(State.RUNNING.label())) {
+            return "holds every acknowledged write";
+        }
         if (label.equals(State.DEGRADED.label())) {
             return status.path("role").asText().equals("secondary")
                     ? "has lost its primary"

@@ -2,13 +2,17 @@ package dev.lockstep.cli.colo;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import java.util.concurrent.locks.LockSupport;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
 
 /// `lockstep colo switchover`.
 @Command(
@@ -16,28 +20,55 @@ import picocli.CommandLine.Mixin;
         description = {
             "Swap the primary and the secondary of a running pair, without data loss or a resync.",
             "",
-            "Run it on the primary. Both nodes must have been started with `lockstep colo node`. In sync and checkpoint mode,"
+            "With more members, run it on any of them; --to chooses the new primary.",
+            "",
+            "In a pair, run it on the primary. Both nodes must have been started with `lockstep colo node`. In sync and checkpoint mode,"
                     + " clients stay connected and their requests pause briefly. In colo mode, the clients of both nodes are"
                     + " disconnected. The exit status is 1 if the peer did not take over."
         },
-        footer = {"", "Example:", "  lockstep colo switchover vm1"})
+        footer = {"", "Examples:", "  lockstep colo switchover vm1", "  lockstep colo switchover vm1 --to charlie"})
 final class SwitchoverCommand implements Callable<Integer> {
     private static final long POLL_NANOS = 100_000_000L;
 
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
+    @Option(
+            names = "--to",
+            paramLabel = "HOST",
+            description = "The name or host of the member that becomes the primary. Default: any that is in sync.")
+    private @Nullable String to;
+
     @Override
     public Integer call() throws IOException, InterruptedException {
-        JsonNode status = monitor.execute("colo-status", Json.object());
-        if (status.has("mode")) {
-            JsonNode _ = monitor.execute("colo-switchover", Json.object());
-        } else {
-            switchOverByRestart();
+        try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
+            if (primary.status().has("mode") || to != null) {
+                JsonNode _ = primary.execute(
+                        "colo-switchover",
+                        to == null ? Json.object() : Json.object().put("to", target(primary, to)));
+            } else {
+                switchOverByRestart();
+            }
+            String chosen = primary.hasMembers()
+                    ? primary.execute("colo-status", Json.object())
+                            .path("primary")
+                            .asText("another member")
+                    : "the peer";
+            System.out.printf("%s: %s is the primary now%n", primary.name(), to == null ? chosen : to);
         }
-        System.out.printf(
-                "%s: the peer is the primary now%n", status.path("name").asText());
         return 0;
+    }
+
+    /// The nodes of a pair have no names, so a name from the configuration file is replaced with its address.
+    private String target(PrimaryMonitor primary, String name) throws IOException {
+        ServerConfig config = monitor.config();
+        return config == null || primary.hasMembers()
+                ? name
+                : config.members().stream()
+                        .filter(member -> member.name().equals(name))
+                        .map(Member::monitor)
+                        .findFirst()
+                        .orElse(name);
     }
 
     /// Switches over a node of release 1e432fad, whose monitor ends with its role and then returns.

@@ -3,8 +3,10 @@ package dev.lockstep.cli.colo;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.qmp.Json;
-import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
+import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -14,18 +16,24 @@ import picocli.CommandLine.Option;
 @Command(
         name = "verify",
         description = {
-            "Compare the disks of both nodes while clients use them.",
+            "Compare the disks of all nodes while clients use them.",
             "",
-            "Run it on the primary of a running pair. It prints one line for each range that differs: the disk's name if"
-                    + " there are several, the offset, and the length in bytes. The exit status is 1 if a range differs,"
-                    + " unless --repair is given."
+            "It prints one line for each range that differs: the disk's name if there are several, the offset, and the length in bytes."
+                    + " With three or more copies the line ends with the members that differ from the majority, or with 'no-majority'."
+                    + " The exit status is 1 if a range differs and has not been repaired.",
+            "",
+            "Run it on the primary of a running pair, or on any of more members."
         },
         footer = {"", "Example:", "  lockstep colo verify vm1"})
 final class VerifyCommand implements Callable<Integer> {
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
-    @Option(names = "--repair", description = "Copy the ranges that differ from the primary to the secondary.")
+    @Option(
+            names = "--repair",
+            description =
+                    "Rewrite the ranges that differ from the majority, on the primary too. A range without a majority is left unchanged."
+                            + " With two copies, the primary's data is copied to the secondary.")
     private boolean repair;
 
     @Override
@@ -33,16 +41,24 @@ final class VerifyCommand implements Callable<Integer> {
         long at = 0;
         long end;
         long differing = 0;
-        try (QmpClient client = monitor.connect()) {
-            JsonNode disks = client.execute("colo-status", Json.object(), MonitorOption.ANSWER_TIMEOUT)
-                    .path("disks");
+        long undecided = 0;
+        Set<String> outvoted = new TreeSet<>();
+        JsonNode status;
+        try (PrimaryMonitor primary = PrimaryMonitor.connect(monitor)) {
+            status = primary.status();
             do {
-                JsonNode verified = client.execute(
-                        "colo-verify",
-                        Json.object().put("offset", at).put("repair", repair),
-                        MonitorOption.ANSWER_TIMEOUT);
-                for (JsonNode range : verified.path("differing")) {
-                    printRange(range, disks);
+                JsonNode verified = primary.execute(
+                        "colo-verify", Json.object().put("offset", at).put("repair", repair));
+                JsonNode votes = verified.path("votes");
+                for (JsonNode range : votes.isEmpty() ? verified.path("differing") : votes) {
+                    List<String> minority = range.path("minority")
+                            .valueStream()
+                            .map(JsonNode::asText)
+                            .toList();
+                    boolean decided = range.path("majority").asBoolean(true);
+                    printRange(range, status.path("disks"), decided ? String.join(",", minority) : "no-majority");
+                    outvoted.addAll(minority);
+                    undecided += decided ? 0 : 1;
                     differing++;
                 }
                 at = verified.path("endBytes").asLong();
@@ -50,7 +66,25 @@ final class VerifyCommand implements Callable<Integer> {
             } while (at < end);
         }
         if (differing == 0) {
-            System.out.printf("%d bytes are the same on both sides%n", end);
+            System.out.printf(
+                    "%d bytes are the same on %s%n",
+                    end,
+                    status.has("members")
+                            ? "the %d members that are in sync"
+                                    .formatted(status.path("inSyncReplicas").asInt())
+                            : "both sides");
+        } else if (undecided > 0) {
+            throw new IOException(
+                    "no majority of the copies agrees on the ranges marked no-majority, so %s; restore them from a backup or write them again"
+                            .formatted(repair ? "they were left unchanged" : "--repair cannot correct them"));
+        } else if (!outvoted.isEmpty() && !repair) {
+            throw new IOException(
+                    "the copy on %s differs from the majority in the listed ranges; pass --repair to rewrite them"
+                            .formatted(String.join(" and ", outvoted)));
+        } else if (!outvoted.isEmpty()) {
+            System.err.printf(
+                    "lockstep colo verify: rewrote the listed ranges on %s from the majority%n",
+                    String.join(" and ", outvoted));
         } else if (!repair) {
             throw new IOException(
                     "the disks differ in the listed ranges; pass --repair to copy them from the primary to the secondary");
@@ -60,7 +94,7 @@ final class VerifyCommand implements Callable<Integer> {
         return 0;
     }
 
-    private static void printRange(JsonNode range, JsonNode disks) {
+    private static void printRange(JsonNode range, JsonNode disks, String verdict) {
         for (JsonNode disk : disks) {
             long offset =
                     range.path("offset").asLong() - disk.path("offsetBytes").asLong();
@@ -70,7 +104,7 @@ final class VerifyCommand implements Callable<Integer> {
                     offset + range.path("length").asLong());
             if (from < end) {
                 String name = disks.size() > 1 ? disk.path("name").asText() + " " : "";
-                System.out.printf("%s%d %d%n", name, from, end - from);
+                System.out.printf("%s%d %d%s%n", name, from, end - from, verdict.isEmpty() ? "" : " " + verdict);
             }
         }
     }

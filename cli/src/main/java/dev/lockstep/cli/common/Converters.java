@@ -18,6 +18,7 @@ import java.util.EnumSet;
 import java.util.LinkedHashMap;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -27,6 +28,7 @@ import picocli.CommandLine.TypeConversionException;
 
 /// Converts command-line arguments to values.
 public final class Converters {
+    private static final Pattern SPAN = Pattern.compile("([0-9]{1,6})([mhd])");
     private static final Pattern SECONDS = Pattern.compile("([0-9]{1,9}(\\.[0-9]{1,9})?)s?");
 
     /// A number of bytes.
@@ -111,6 +113,21 @@ public final class Converters {
                     "'%s' is not a number of seconds: write for example 30 or 0.5".formatted(text));
         }
         return Duration.parse("PT%sS".formatted(number.group(1)));
+    }
+
+    /// Parses a number with the unit m, h or d; empty if the text is something else.
+    public static Optional<Duration> span(String text) {
+        Matcher span = SPAN.matcher(text);
+        if (!span.matches()) {
+            return Optional.empty();
+        }
+        long count = Long.parseLong(span.group(1));
+        return Optional.of(
+                switch (span.group(2)) {
+                    case "m" -> Duration.ofMinutes(count);
+                    case "h" -> Duration.ofHours(count);
+                    default -> Duration.ofDays(count);
+                });
     }
 
     private static Path path(String text) {

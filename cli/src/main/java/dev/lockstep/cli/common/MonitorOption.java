@@ -4,10 +4,12 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
+import java.util.List;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 import picocli.CommandLine.Model.CommandSpec;
+import picocli.CommandLine.Model.PositionalParamSpec;
 import picocli.CommandLine.Option;
 
 /// The monitor that a control command connects to, which may be chosen by the name of a pair.
@@ -37,15 +39,15 @@ public final class MonitorOption extends MonitorClientOptions {
         return monitor;
     }
 
-    /// Rewrites `colo status vm1` to `colo status --pair=vm1`. Commands that have textual operands
-    /// of their own are left unchanged.
+    /// Rewrites `colo status vm1` to `colo status --pair=vm1`. If a command has textual operands
+    /// of its own, the name is one operand more than it takes.
     public static String[] expandPairName(CommandLine program, String... arguments) {
         ScannedArguments scanned = ScannedArguments.of(program, arguments);
         CommandSpec command = scanned.command().getCommandSpec();
         if (command.findOption(PAIR) == null
                 || scanned.operands().isEmpty()
-                || command.positionalParameters().stream()
-                        .anyMatch(operand -> operand.type() != Converters.Bytes.class)) {
+                || !mayBeginWithPair(
+                        command.positionalParameters(), scanned.operands().size())) {
             return arguments;
         }
         int at = scanned.operands().getFirst();
@@ -54,6 +56,11 @@ public final class MonitorOption extends MonitorClientOptions {
             expanded[at] = PAIR + "=" + arguments[at];
         }
         return expanded;
+    }
+
+    private static boolean mayBeginWithPair(List<PositionalParamSpec> taken, int given) {
+        return taken.stream().allMatch(operand -> operand.type() == Converters.Bytes.class)
+                || (given == taken.size() + 1 && taken.stream().noneMatch(PositionalParamSpec::isMultiValue));
     }
 
     @Override
@@ -93,7 +100,7 @@ public final class MonitorOption extends MonitorClientOptions {
     }
 
     @Override
-    protected @Nullable ServerConfig config() throws IOException {
+    public @Nullable ServerConfig config() throws IOException {
         if (pair == null) {
             return volume == null || super.isGiven() ? super.config() : ClusterOption.readDefault();
         }

@@ -148,6 +148,23 @@ public final class OptionFile {
         return values;
     }
 
+    /// Returns the lines of a file that set other options than the named ones.
+    ///
+    /// @throws IOException if the file cannot be read, or a line cannot be parsed
+    static List<String> linesWithout(Path file, Set<String> names) throws IOException {
+        List<String> kept = new ArrayList<>();
+        for (Line line : statements(file)) {
+            try {
+                if (!names.contains(name(split(line)))) {
+                    kept.add(line.text());
+                }
+            } catch (IllegalArgumentException e) {
+                throw new IOException(line.locate(String.valueOf(e.getMessage())), e);
+            }
+        }
+        return kept;
+    }
+
     private static List<Line> statements(Path file) throws IOException {
         return TextFile.read(file).statements("#", ";", "//");
     }

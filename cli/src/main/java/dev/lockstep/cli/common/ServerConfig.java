@@ -1,6 +1,7 @@
 package dev.lockstep.cli.common;
 
 import dev.lockstep.block.open.Options;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.image.JsonOptions;
 import dev.lockstep.image.KeyValues;
 import dev.lockstep.nbd.Address;
@@ -31,6 +32,8 @@ public final class ServerConfig {
             "--monitor",
             "--peer",
             "--peer-monitor",
+            "--member",
+            "--node",
             "--metrics",
             "--chardev",
             "--tls-certificates",
@@ -105,7 +108,7 @@ public final class ServerConfig {
     /// Returns the address at which this host reaches the monitor, or null if the file has none.
     @Nullable
     Address monitor() throws IOException {
-        String monitor = get("--monitor");
+        String monitor = values.containsKey("--monitor") ? get("--monitor") : memberMonitor();
         if (monitor == null) {
             return null;
         }
@@ -119,6 +122,33 @@ public final class ServerConfig {
             };
         } catch (IllegalArgumentException e) {
             throw new IOException("%s: monitor = %s: %s".formatted(file, monitor, e.getMessage()), e);
+        }
+    }
+
+    /// Returns the members that the file lists; none if it describes a pair by its peer.
+    public List<Member> members() throws IOException {
+        try {
+            return MemberArgument.parseAll(values.getOrDefault("--member", List.of()));
+        } catch (IllegalArgumentException e) {
+            throw new IOException("%s: %s".formatted(file, e.getMessage()), e);
+        }
+    }
+
+    /// Returns the file's options, apart from the named ones, as they are written there.
+    public List<String> linesWithout(Set<String> options) throws IOException {
+        return OptionFile.linesWithout(file, options);
+    }
+
+    private @Nullable String memberMonitor() throws IOException {
+        List<Member> members = members();
+        try {
+            return members.isEmpty()
+                    ? null
+                    : MemberArgument.local(
+                                    MemberArgument.self(members, get("--node")).monitor())
+                            .toString();
+        } catch (IllegalArgumentException e) {
+            throw new IOException("%s: %s".formatted(file, e.getMessage()), e);
         }
     }
 

@@ -20,6 +20,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -152,11 +153,19 @@ public final class TopCommand implements Callable<Integer> {
 
     private static String pair(JsonNode pair) {
         JsonNode advice = pair.path("advice");
-        return "%s: %s, %s%s"
+        String members = pair.path("members")
+                .valueStream()
+                .map(member -> "; %s %s"
+                        .formatted(
+                                member.path("name").asText(),
+                                member.path("state").asText()))
+                .collect(Collectors.joining());
+        return "%s: %s, %s%s%s"
                 .formatted(
                         pair.path("name").asText(),
                         pair.path("role").asText(),
                         pair.path("state").asText(),
+                        members,
                         advice.isTextual() ? "; " + advice.asText() : "");
     }
 }

@@ -20,8 +20,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Callable;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -45,7 +43,6 @@ import picocli.CommandLine.Spec;
             "  lockstep hub serve --dir /replicas --keep 7d --space 500G --insecure"
         })
 final class HubServeCommand implements Callable<Integer> {
-    private static final Pattern SPAN = Pattern.compile("([0-9]{1,6})([mhd])");
 
     @Option(
             names = "--dir",
@@ -145,16 +142,8 @@ final class HubServeCommand implements Callable<Integer> {
     }
 
     private static Duration span(String text) {
-        Matcher span = SPAN.matcher(text);
-        if (!span.matches()) {
-            throw new UsageError(
-                    "invalid --keep '%s': use a number with m, h or d, such as 30m, 24h or 7d".formatted(text));
-        }
-        long count = Long.parseLong(span.group(1));
-        return switch (span.group(2)) {
-            case "m" -> Duration.ofMinutes(count);
-            case "h" -> Duration.ofHours(count);
-            default -> Duration.ofDays(count);
-        };
+        return Converters.span(text)
+                .orElseThrow(() -> new UsageError(
+                        "invalid --keep '%s': use a number with m, h or d, such as 30m, 24h or 7d".formatted(text)));
     }
 }

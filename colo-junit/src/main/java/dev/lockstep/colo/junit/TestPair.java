@@ -5,7 +5,10 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
@@ -20,9 +23,11 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
-/// The replicated pair of one test: two nodes in this process, and the network between them. See [WithPair].
+/// The replicated pair of one test: two or more nodes in this process, and the network between them. See [WithPair].
 public final class TestPair {
     static final String NAME = "disk";
 
@@ -32,16 +37,14 @@ public final class TestPair {
     private final WithPair settings;
     private final Path directory = Files.createTempDirectory("pair");
     private final List<Relay> relays = new ArrayList<>();
-    private final TestNode a;
-    private final TestNode b;
+    private final List<TestNode> nodes = new ArrayList<>();
+    private final Closer arbiter = new Closer();
 
     TestPair(WithPair settings) throws IOException {
         this.settings = settings;
-        a = createNode("a", "b");
-        b = createNode("b", "a");
     }
 
-    private TestNode createNode(String name, String peer) {
+    private TestNode createNode(String name, List<Member> members, @Nullable ArbiterOptions etcd) {
         Path disk = directory.resolve(name + ".raw");
         NodeOptions.Builder options = NodeOptions.builder(NAME, Disks.lone(disk, "raw"))
                 .mode(settings.mode())
@@ -49,7 +52,13 @@ public final class TestPair {
                 .heartbeatTimeout(Duration.ofMillis(settings.heartbeatTimeoutMillis()))
                 .listen(socket(name + ".target"))
                 .monitor(socket(name + ".monitor"))
-                .peer(socket(peer + ".target.relay"), socket(peer + ".monitor.relay"));
+                .arbiter(etcd);
+        if (members.size() == 2) {
+            Member peer = members.get(name.equals("a") ? 1 : 0);
+            options.peer(Address.parse(peer.listen()), Address.parse(peer.monitor()));
+        } else {
+            options.members(name, members);
+        }
         if (settings.mode() != Mode.SYNC) {
             options.buffers(new Buffers.Durable(directory.resolve(name + ".buffers")));
         }
@@ -61,7 +70,23 @@ public final class TestPair {
     }
 
     void start() throws IOException, InterruptedException {
-        for (String name : List.of("a", "b")) {
+        if (settings.members() < 2 || settings.members() > Membership.MEMBERS_MAX) {
+            throw new IllegalArgumentException(
+                    "@WithPair takes 2 to %d members, not %d".formatted(Membership.MEMBERS_MAX, settings.members()));
+        }
+        List<Member> members = IntStream.range(0, settings.members())
+                .mapToObj(index -> Character.toString('a' + index))
+                .map(name -> new Member(
+                        name,
+                        socket(name + ".target.relay").toString(),
+                        socket(name + ".monitor.relay").toString()))
+                .toList();
+        ArbiterOptions etcd = members.size() == 2
+                ? null
+                : arbiter.add(new TestArbiter(directory)).await();
+        for (Member member : members) {
+            String name = member.name();
+            nodes.add(createNode(name, members, etcd));
             try (RandomAccessFile disk =
                     new RandomAccessFile(directory.resolve(name + ".raw").toFile(), "rw")) {
                 disk.setLength(settings.size());
@@ -70,20 +95,36 @@ public final class TestPair {
                 relays.add(new Relay(directory.resolve(socket + ".relay"), directory.resolve(socket)));
             }
         }
-        b.restart();
-        a.restart();
-        Side.FailoverOutcome _ = a.node().failover(FailoverTo.LATEST, true);
+        for (TestNode node : nodes.reversed()) {
+            node.restart();
+        }
+        Side.FailoverOutcome _ = a().node().failover(FailoverTo.LATEST, true);
         awaitInSync();
     }
 
     /// Returns the node that is the primary when the test starts.
     public TestNode a() {
-        return a;
+        return nodes.getFirst();
     }
 
-    /// Returns the node that is the secondary when the test starts.
+    /// Returns the node that is the first secondary when the test starts.
     public TestNode b() {
-        return b;
+        return nodes.get(1);
+    }
+
+    /// Returns the third node.
+    ///
+    /// @throws IllegalStateException if there are only two
+    public TestNode c() {
+        if (nodes.size() == 2) {
+            throw new IllegalStateException("a pair has no third node; use @WithPair(members = 3)");
+        }
+        return nodes.get(2);
+    }
+
+    /// Returns all nodes, beginning with [#a]. With more than two, their member names are `a`, `b`, `c` and so on.
+    public List<TestNode> nodes() {
+        return List.copyOf(nodes);
     }
 
     /// Returns the running node that is the primary now.
@@ -101,17 +142,17 @@ public final class TestPair {
     }
 
     private TestNode only(Role role) {
-        List<TestNode> found = Stream.of(a, b)
+        List<TestNode> found = nodes.stream()
                 .filter(node -> node.isRunning() && node.status().role() == role)
                 .toList();
         if (found.size() != 1) {
             throw new IllegalStateException(
-                    "%d running nodes have the role %s; use a() or b()".formatted(found.size(), role));
+                    "%d running nodes have the role %s; use a(), b() or nodes()".formatted(found.size(), role));
         }
         return found.getFirst();
     }
 
-    /// Drops all traffic between the nodes until [#heal]. Clients can still reach both.
+    /// Drops all traffic between the nodes until [#heal]. Clients can still reach them, and they can reach etcd.
     public void partition() {
         relays.forEach(Relay::partition);
     }
@@ -121,14 +162,14 @@ public final class TestPair {
         relays.forEach(Relay::heal);
     }
 
-    /// Waits until both nodes are connected and their disks are in sync.
+    /// Waits until all nodes are connected and their disks are in sync.
     ///
     /// @throws AssertionError after a minute
     public void awaitInSync() throws InterruptedException {
         List<Status> _ = poll(
                 "the pair to be in sync",
-                () -> List.of(a.status(), b.status()),
-                both -> both.stream().allMatch(status -> status.state() == State.RUNNING && status.inSync()));
+                () -> nodes.stream().map(TestNode::status).toList(),
+                all -> all.stream().allMatch(status -> status.state() == State.RUNNING && status.inSync()));
     }
 
     static <T> T poll(String what, Supplier<T> value, Predicate<T> condition) throws InterruptedException {
@@ -149,8 +190,9 @@ public final class TestPair {
     void finish() throws IOException {
         try (Closer all = new Closer()) {
             all.add(this::deleteFiles);
+            all.add(arbiter);
             relays.forEach(all::add);
-            Stream.of(a, b).filter(TestNode::isRunning).forEach(node -> all.add(node::crash));
+            nodes.stream().filter(TestNode::isRunning).forEach(node -> all.add(node::crash));
         }
     }
 

@@ -11,13 +11,17 @@ import org.junit.jupiter.api.extension.ExtendWith;
 
 /// Starts a replicated pair for each test, which takes it as a parameter of type [TestPair].
 ///
-/// When the test starts, both raw disks are empty and in sync, and [TestPair#a] is the primary. There is
+/// When the test starts, the raw disks are empty and in sync, and [TestPair#a] is the primary. Two nodes have
 /// no arbiter, so failover is up to the test. An annotation on a method overrides that on its class.
 @Retention(RetentionPolicy.RUNTIME)
 @Target({ElementType.TYPE, ElementType.METHOD})
 @Inherited
 @ExtendWith(PairExtension.class)
 public @interface WithPair {
+    /// The number of nodes, from 2 to 5. More than two need [Mode#SYNC] and the program `etcd` on the `PATH`, which is
+    /// started for each test. They fail over automatically.
+    int members() default 2;
+
     /// The size of the disk in bytes.
     long size() default 16 << 20;
 

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -57,6 +58,22 @@ class WithPairTest {
         pair.heal();
         pair.awaitInSync();
         assertEquals(1, pair.b().bytes(0, 1)[0]);
+    }
+
+    @Test
+    @NeedsPeers
+    @WithPair(size = 1 << 20, members = 3)
+    void three_members_fail_over_without_the_test(TestPair pair) throws Exception {
+        write(pair.b(), 0, 1);
+        pair.a().crash();
+        write(pair.b(), 1, 2);
+        assertArrayEquals(new byte[] {1, 2}, pair.c().bytes(0, 2));
+
+        pair.a().restart();
+        pair.awaitInSync();
+        for (TestNode node : pair.nodes()) {
+            assertArrayEquals(new byte[] {1, 2}, node.bytes(0, 2));
+        }
     }
 
     @Nested

@@ -12,17 +12,24 @@ import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.util.Optional;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// Checks that a node's options allow it to be a member of a volume with a membership record.
 final class MemberRules {
     private MemberRules() {}
 
     /// Returns the peer of a pair as a member that is named after its address; empty if that cannot be stored.
-    static Optional<Member> asMember(Peer peer) {
+    ///
+    /// @param own where this node listens
+    static Optional<Member> asMember(Peer peer, @Nullable Address own) {
         Address listen = peer.target().address();
-        String name = listen instanceof Address.Unix
-                ? "node-" + Integer.toHexString(listen.toString().hashCode())
-                : listen.toString();
+        // Two nodes on one host may know each other by the same host, but not by the same port.
+        String name = switch (listen) {
+            case Address.Unix _ ->
+                "node-" + Integer.toHexString(listen.toString().hashCode());
+            case Address.Tcp(String host, int port) ->
+                own instanceof Address.Tcp tcp && tcp.port() == port ? host : listen.toString();
+        };
         try {
             return Optional.of(
                     new Member(name, listen.toString(), peer.monitor().toString()));
@@ -82,7 +89,7 @@ final class MemberRules {
     private static Optional<String> obstacle(NodeOptions options) {
         if (options.arbiter == null) {
             return Optional.of(
-                    "members need an arbiter, which holds their membership record; pass --arbiter etcd://HOST:PORT");
+                    "more than two members need an arbiter, which holds their membership record; pass --arbiter etcd://HOST:PORT");
         }
         if (options.role.isPresent()) {
             return Optional.of("members choose their roles themselves; run `lockstep colo node`");

@@ -186,7 +186,7 @@ public final class NodeOptions {
     private MemberSettings memberSettings(Builder given) {
         List<Member> members = given.members.members();
         if (peer != null && role.isEmpty()) {
-            members = MemberRules.asMember(peer).stream().toList();
+            members = MemberRules.asMember(peer, listen).stream().toList();
         }
         return new MemberSettings(given.members.self(), members, given.minReplicas);
     }

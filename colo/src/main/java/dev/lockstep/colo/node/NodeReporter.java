@@ -5,21 +5,27 @@ import dev.lockstep.colo.Status;
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.MemberStatus;
+import dev.lockstep.colo.machine.MemberStatus.Condition;
 import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
+import java.util.LinkedHashMap;
 import java.util.Locale;
+import java.util.Map;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
 
-/// Reports each change of a node's role, state, disk, connection and arbiter once: as a log line, as a QMP
+/// Reports each change of a node's role, state, disk, connection, arbiter and members once: as a log line, as a QMP
 /// event, and to the role hooks. Only the actor's thread reports.
 final class NodeReporter implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.pair");
+
+    private static final String NO_MEMBER = "none";
 
     private final NodeOptions options;
     private final ColoMonitor monitor;
@@ -30,6 +36,10 @@ final class NodeReporter implements AutoCloseable {
     private String connection = connection(false, false);
     private boolean arbiterFault;
     private long epoch;
+    private boolean holdsWrites;
+
+    /// The state of each member by name, at the last update.
+    private Map<String, String> members = Map.of();
 
     /// The reason of the last change of state or role, which also explains what changes with it.
     private String cause = "start";
@@ -147,10 +157,64 @@ final class NodeReporter implements AutoCloseable {
                     arbiter(arbiterFault),
                     Objects.requireNonNullElse(fault, "it answers again"));
         }
+        if (node.hasMembers()) {
+            updateMembers(node);
+        }
         if (node.durableEpoch() != epoch) {
             epoch = node.durableEpoch();
             monitor.epoch(options.name, epoch);
         }
+    }
+
+    /// A primary reports each member's state, and a secondary only that a member was added or removed.
+    private void updateMembers(ReplicaState node) {
+        Map<String, String> before = members;
+        members = new LinkedHashMap<>();
+        for (MemberStatus status : node.members()) {
+            String name = status.member().name();
+            String from = before.getOrDefault(name, NO_MEMBER);
+            String to = status.condition().label();
+            members.put(name, to);
+            if (!from.equals(to) && !before.isEmpty() && (role == Role.PRIMARY || from.equals(NO_MEMBER))) {
+                boolean lost = status.condition() == Condition.DISCONNECTED
+                        && status.error().isPresent();
+                String reason = switch (status.condition()) {
+                    case IN_SYNC -> "it has every write";
+                    case SYNCING -> "it has joined the primary";
+                    case DISCONNECTED, UNKNOWN ->
+                        from.equals(NO_MEMBER)
+                                ? "it has been added"
+                                : status.error().orElse("it has no session");
+                };
+                reportMember(lost ? Level.WARN : Level.INFO, name, from, to, reason);
+            }
+        }
+        before.forEach((name, from) -> {
+            if (!members.containsKey(name)) {
+                reportMember(Level.INFO, name, from, NO_MEMBER, "it has been removed");
+            }
+        });
+        if (node.holdsWrites() != holdsWrites) {
+            holdsWrites = node.holdsWrites();
+            report(
+                    Level.INFO,
+                    "writes",
+                    writes(!holdsWrites),
+                    writes(holdsWrites),
+                    node.holdReason()
+                            .filter(_ -> holdsWrites)
+                            .map(reason -> "they wait for " + reason)
+                            .orElse(cause));
+        }
+    }
+
+    private static String writes(boolean held) {
+        return held ? "suspended" : "allowed";
+    }
+
+    private void reportMember(Level level, String member, String from, String to, String reason) {
+        LOG.atLevel(level).log("{}: member {} {} -> {} ({})", options.name, member, from, to, reason);
+        monitor.memberChanged(options.name, member, from, to, reason);
     }
 
     static String arbiter(boolean fault) {

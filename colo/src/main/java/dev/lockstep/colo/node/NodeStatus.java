@@ -9,10 +9,12 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.primary.VerifyResult;
 import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.volume.Volume;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
@@ -23,8 +25,12 @@ import org.jspecify.annotations.Nullable;
 record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
     /// Returns how many milliseconds ago the peer was last heard; null if it never was.
     static @Nullable Long lastHeardMs(ReplicaState node) {
-        return node.heardNanos()
-                .map(heard -> TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - heard))
+        return millisSince(node.heardNanos());
+    }
+
+    /// Returns the age of a reading of [System#nanoTime]; null if there is none.
+    static @Nullable Long millisSince(Optional<Long> nanos) {
+        return nanos.map(heard -> TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - heard))
                 .orElse(null);
     }
 
@@ -37,6 +43,8 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         Buffers buffers = isSecondary || node.state() == State.FAILING_OVER ? options.buffers.place() : null;
         String peer =
                 executor.peer().peer().map(it -> it.monitor().toString()).orElse(isSecondary ? primaryAddress : null);
+        MemberReport members = new MemberReport(node, primary);
+        Status.Peer pairPeer = peer == null ? null : new Status.Peer(peer, node.isConnected(), lastHeardMs(node));
         return new Status(
                 options.name,
                 node.role(),
@@ -49,7 +57,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 path.secondary().buffers().map(CheckpointBuffers::hiddenBytes).orElse(0L),
                 buffers == null ? null : buffers.outlivesProcess() ? "durable" : "volatile",
                 (isSecondary ? path.secondary().bufferUse() : node.peerBuffers()).orElse(null),
-                peer == null ? null : new Status.Peer(peer, node.isConnected(), lastHeardMs(node)),
+                node.hasMembers() ? members.peer() : pairPeer,
                 primary.flatMap(PrimaryExecutor::progress).orElse(null),
                 executor.actor().lastError(),
                 Advice.of(node).map(Advice::text).orElse(null),
@@ -57,7 +65,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 target == null ? null : target.format(),
                 monitor.toString(),
                 Status.Policy.of(node),
-                health(node, path));
+                health(node, path, members));
     }
 
     private List<Status.Disk> disks() {
@@ -73,7 +81,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 .toList();
     }
 
-    private Status.Health health(ReplicaState node, DataPath path) {
+    private Status.Health health(ReplicaState node, DataPath path, MemberReport members) {
         NodeExports exports = executor.exports();
         Volume volume = exports.volume();
         String waitingFor = exports.waitingFor();
@@ -90,7 +98,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 options.arbiter == null
                         ? null
                         : NodeReporter.arbiter(executor.actor().arbiterFault() != null),
-                node.role() == Role.PRIMARY ? outOfSyncBytes(node, path) : null,
+                node.role() == Role.PRIMARY ? outOfSyncBytes(node, path, members) : null,
                 canServe,
                 new Status.Clients(
                         exports.clients().count(),
@@ -98,10 +106,23 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                         waitingFor,
                         volume != null && volume.isOwner()),
                 executor.reporter().lastHook(),
-                node.record().map(it -> it.identity().pair().toString()).orElse(null));
+                node.record().map(it -> it.identity().pair().toString()).orElse(null),
+                Optional.ofNullable(path.primary())
+                        .flatMap(PrimaryExecutor::lastVerification)
+                        .map(NodeStatus::verification)
+                        .orElse(null),
+                members.replicas());
     }
 
-    private long outOfSyncBytes(ReplicaState node, DataPath path) {
+    private static Status.Verification verification(VerifyResult result) {
+        return new Status.Verification(
+                Math.max(0, result.completed().until(Instant.now()).toSeconds()), result.differingBytes());
+    }
+
+    private long outOfSyncBytes(ReplicaState node, DataPath path, MemberReport members) {
+        if (node.hasMembers()) {
+            return members.outOfSyncBytes(path.outOfSync().bytes(), nodes.disk().size());
+        }
         PrimaryExecutor primary = path.primary();
         Optional<Status.SyncProgress> progress = primary == null ? Optional.empty() : primary.progress();
         if (node.state() == State.RUNNING || node.state() == State.SYNCING) {

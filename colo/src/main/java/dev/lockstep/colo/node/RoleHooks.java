@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.RoleChange;
@@ -11,9 +12,11 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -66,10 +69,19 @@ final class RoleHooks implements AutoCloseable {
                 Map.entry("LOCKSTEP_EPOCH", Long.toString(node.epoch())),
                 Map.entry("LOCKSTEP_EXPORT", options.export.toString()),
                 Map.entry("LOCKSTEP_MONITOR", options.monitor.toString()),
-                Map.entry(
-                        "LOCKSTEP_PEER",
-                        options.peer == null ? "" : options.peer.monitor().toString()));
+                Map.entry("LOCKSTEP_PEER", peers(node)));
         runner.execute(() -> run(change.role() == Role.PRIMARY ? "on-promote" : "on-demote", command, environment));
+    }
+
+    /// Returns the monitors of the other nodes, separated by spaces.
+    private String peers(ReplicaState node) {
+        if (!node.hasMembers()) {
+            return options.peer == null ? "" : options.peer.monitor().toString();
+        }
+        return node.memberList().stream()
+                .filter(member -> !node.name().equals(Optional.of(member.name())))
+                .map(Member::monitor)
+                .collect(Collectors.joining(" "));
     }
 
     private void run(String name, String command, Map<String, String> environment) {

@@ -17,7 +17,7 @@ async function get(file) {
 
 /** Returns the title and the details of an event. */
 function describe({event, data = {}}) {
-  if (event.endsWith('_STATE_CHANGED')) return [`${data.what ?? data.machine}: ${data.from} → ${data.to}`, data.cause];
+  if (event.endsWith('_STATE_CHANGED')) return [`${data.member ?? data.what ?? data.machine}: ${data.from} → ${data.to}`, data.cause];
   return [event, Object.entries(data)
     .map(([key, value]) => `${key}: ${typeof value === 'string' ? value : JSON.stringify(value)}`).join(', ')];
 }

@@ -2,7 +2,7 @@
 import {badge, bytes, card, clock, count, duration, facts, html, notice, progress} from './ui.js';
 
 const TONES = {
-  ok: ['running', 'protected', 'testing', 'up-to-date', 'connected', 'available'],
+  ok: ['running', 'protected', 'testing', 'up-to-date', 'in-sync', 'connected', 'available'],
   busy: ['syncing', 'synchronising', 'failing-over', 'returning', 'recovered'],
   bad: ['failed', 'paused', 'stale', 'disconnected', 'split-brain', 'unavailable'],
   idle: ['empty', 'unknown'],
@@ -14,7 +14,7 @@ const state = label => badge(tone(label), label);
 
 /** Returns whether the data is replicated as configured. */
 export function isRedundant({pair, agent, machines = []}) {
-  return [pair?.state, pair?.arbiter, agent?.state, ...machines.map(machine => machine.state)]
+  return !(pair?.verification?.differingBytes > 0) && [pair?.state, pair?.arbiter, agent?.state, ...machines.map(machine => machine.state)]
     .every(label => !label || tone(label) === 'ok');
 }
 
@@ -26,6 +26,10 @@ export function advice({pair, agent, machines = [], failures}) {
     if (action) notices.push(notice('warn', `Recommended action for ${name}`, action));
   };
   if (pair) add(pair.name, pair.error, pair.advice);
+  if (pair?.holdReason) add(pair.name, `Writes wait for ${pair.holdReason}.`);
+  if (pair?.verification?.differingBytes > 0) {
+    add(pair.name, `The copies differ in ${bytes(pair.verification.differingBytes)}.`, '`lockstep colo verify` lists the ranges, and `--repair` corrects them.');
+  }
   if (pair?.hook?.error) add(`Hook ${pair.hook.name}`, pair.hook.error);
   if (agent) add(agent.machine, agent.problem, agent.advice);
   for (const machine of machines) {
@@ -54,17 +58,33 @@ function peerOf({role, state, connection, inSync}) {
   return ['secondary', inSync ? 'up-to-date' : state === 'syncing' ? 'inconsistent' : 'outdated'];
 }
 
-export function pairCard(pair, hostName) {
+function twoHosts(pair, hostName) {
   const [peerRole, peerDisk] = peerOf(pair);
   const disk = label => [html('span', 'label', 'disk '), state(label)];
-  return card([`Pair ${pair.name}`, state(pair.state)],
+  return [
     html('div', 'hosts',
       host('This node', pair.role, disk(pair.disk), pair.monitor?.replace(WILDCARD, hostName)),
       link(pair.connection),
       host('Peer', peerRole, disk(peerDisk), pair.peer?.address)),
-    pair.sync && progress(html('b', {}, 'Resync'), pair.sync.copiedBytes, pair.sync.totalBytes, pair.sync.secondsLeft),
+    pair.sync && progress(html('b', {}, 'Resync'), pair.sync.copiedBytes, pair.sync.totalBytes, pair.sync.secondsLeft)];
+}
+
+function members({members, node}) {
+  return [
+    html('div', 'members', members.map(member =>
+      host(member.name === node ? `${member.name} (this node)` : member.name, member.role, state(member.state), member.address))),
+    members.map(({name, sync}) => sync && progress(html('b', {}, `Resync of ${name}`), sync.copiedBytes, sync.totalBytes, sync.secondsLeft))];
+}
+
+export function pairCard(pair, hostName) {
+  return card([`${pair.members ? 'Volume' : 'Pair'} ${pair.name}`, state(pair.state)],
+    pair.members ? members(pair) : twoHosts(pair, hostName),
     facts({
       'Mode': pair.mode,
+      'Disk': pair.members && state(pair.disk),
+      'In sync': pair.inSyncReplicas != null && `${pair.inSyncReplicas} of ${pair.members.length}`,
+      'Minimum': pair.minReplicas,
+      'Last verified': pair.verification && `${duration(pair.verification.ageSeconds)} ago`,
       'Out of sync': pair.outOfSyncBytes != null && bytes(pair.outOfSyncBytes),
       'Arbiter': pair.arbiter ? state(pair.arbiter) : 'none',
       'Clients': pair.clients?.connections,
