@@ -38,13 +38,13 @@ final class Clients {
     }
 
     /// A write channel on one data path of a node.
-    private record Channel(Host node, int pathNumber, long id) {}
+    private record Channel(PairHost node, int pathNumber, long id) {}
 
     /// A request on its way to a node. A read has no channel.
     private record Packet(
             Client client,
             Request request,
-            Host node,
+            PairHost node,
             @Nullable Channel channel) {}
 
     /// A write, and the history in which it was acknowledged.
@@ -67,12 +67,12 @@ final class Clients {
 
     int revoked;
 
-    private final World world;
+    private final PairWorld world;
     private final List<Client> clients = new ArrayList<>();
     private final List<Request> history = new ArrayList<>();
     private final List<Packet> packets = new ArrayList<>();
-    private final Map<Host.Write, Packet> executing = new HashMap<>();
-    private final Map<Host, Channel> channels = new HashMap<>();
+    private final Map<PairHost.Write, Packet> executing = new HashMap<>();
+    private final Map<PairHost, Channel> channels = new HashMap<>();
     private final List<Runnable> grants = new ArrayList<>();
     /// The disks hold a stamp that increases with each execution of a write, which the other rules rely on.
     private final Map<Integer, Integer> valueOfStamp = new HashMap<>();
@@ -87,7 +87,7 @@ final class Clients {
 
     private long ownerSince;
 
-    Clients(World world) {
+    Clients(PairWorld world) {
         this.world = world;
     }
 
@@ -102,7 +102,7 @@ final class Clients {
         }
     }
 
-    void move(Workload workload) {
+    void move(PairWorkload workload) {
         time++;
         Client client = clients.get(world.random.nextInt(HOSTS));
         int roll = world.random.nextInt(10);
@@ -124,7 +124,7 @@ final class Clients {
     }
 
     private void send(Client client, Request request) {
-        Host node = world.chance(50) ? world.a : world.b;
+        PairHost node = world.chance(50) ? world.a : world.b;
         if (!request.write) {
             packets.add(new Packet(client, request, node, null));
         } else if (client.channel != null) {
@@ -137,7 +137,7 @@ final class Clients {
     }
 
     /// A node has answered a command, which may be an acquisition.
-    void answered(Host node, Action.Answer answer) {
+    void answered(PairHost node, Action.Answer answer) {
         for (Client client : clients) {
             if (client.acquisition != answer.request()) {
                 continue;
@@ -172,9 +172,9 @@ final class Clients {
         });
     }
 
-    private void deliver(Workload workload, int index) {
+    private void deliver(PairWorkload workload, int index) {
         Packet packet = packets.get(index);
-        Host node = packet.node();
+        PairHost node = packet.node();
         Request request = packet.request();
         boolean serving = node.is(Role.PRIMARY) && node.up().state() != State.FAILED;
         if (serving && (!node.admitsWrites() || node.isBusy(request.block) || world.chance(30))) {
@@ -199,7 +199,7 @@ final class Clients {
     }
 
     /// A primary has acknowledged a write.
-    void acknowledged(Host primary, Host.Write write) {
+    void acknowledged(PairHost primary, PairHost.Write write) {
         if (primary.up().forwardsClients() && primary.up().isLossRecorded()) {
             Identity identity = primary.up().durableIdentity().orElseThrow();
             requireLossMarked(primary, identity);
@@ -222,7 +222,7 @@ final class Clients {
     }
 
     /// Checks that a host which acknowledged a write can tell from a primary's history that the write may be lost.
-    private void requireLossMarked(Host primary, Identity identity) {
+    private void requireLossMarked(PairHost primary, Identity identity) {
         lastWrites.forEach((block, last) -> Invariants.require(
                 primary.view(block) >= last.stamp() || identity.lossSince(last.identity()) != WriteLoss.NONE,
                 LOSS_IS_MARKED));

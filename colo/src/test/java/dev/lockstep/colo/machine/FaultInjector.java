@@ -4,7 +4,7 @@ import dev.lockstep.colo.machine.SimulatedDrive.Condition;
 import java.util.Optional;
 
 /// Injects crashes, disk failures, network partitions and I/O errors into a simulation.
-record FaultInjector(World world, SimulatedRuntime runtime) {
+record FaultInjector(World<?> world) {
     void crash(Host host) {
         if (host.isUp()) {
             if (!host.pending.isEmpty() && host.up().operation instanceof Operation.Swapping) {
@@ -22,7 +22,7 @@ record FaultInjector(World world, SimulatedRuntime runtime) {
         world.hadDiskFailure = true;
         host.diskFailed = true;
         boolean hasSuccessor = host.up().hasSuccessor();
-        runtime.step(host, new Event.DiskFailed("a fault", world.chance(30)));
+        host.step(new Event.DiskFailed("a fault", world.chance(30)));
         if (hasSuccessor && host.isUp()) {
             Invariants.require(Acknowledgement.of(host.up()).holds(), "a primary whose disk fails gives up its role");
             world.hit(Probe.HANDED_OVER_AFTER_A_DISK_FAILURE);
@@ -30,35 +30,25 @@ record FaultInjector(World world, SimulatedRuntime runtime) {
     }
 
     void breakDrive(Host host) {
-        // The rules for clients and for a virtual machine do not allow for the loss of unflushed writes.
-        boolean mayLoseWrites = !world.clients.areActive() && !world.supervised;
-        world.drive(host)
-                .become(
-                        mayLoseWrites && world.chance(50)
-                                ? Condition.FAILING
-                                : world.chance(50) ? Condition.HUNG : Condition.FULL);
+        host.drive.become(
+                world.mayLoseUnflushedWrites() && world.chance(50)
+                        ? Condition.FAILING
+                        : world.chance(50) ? Condition.HUNG : Condition.FULL);
     }
 
-    void toggleLink() {
-        if (world.linkUp) {
+    void toggleLink(Network.Link link) {
+        if (link.up) {
             world.trace(() -> "the network is partitioned");
-            world.linkUp = !world.chance(60);
-            world.breakConnection();
+            link.up = !world.chance(60);
+            link.breakConnection();
         } else {
             world.trace(() -> "the network is restored");
-            world.linkUp = true;
+            link.up = true;
         }
     }
 
+    /// Fails the oldest long action, if it is one that uses the disk or the state file.
     void failOperation(Host host) {
-        if (!host.isUp()) {
-            return;
-        }
-        if (host.remote != null && world.chance(70)) {
-            world.failWrites(host);
-            runtime.step(host, new Event.RemoteFailed("a fault"));
-            return;
-        }
         if (host.pending.isEmpty()) {
             return;
         }
@@ -77,7 +67,7 @@ record FaultInjector(World world, SimulatedRuntime runtime) {
         };
         if (ticket != 0) {
             host.pending.removeFirst();
-            runtime.step(host, new Event.Failed(ticket, source, "a fault"));
+            host.step(new Event.Failed(ticket, source, "a fault"));
         }
     }
 }

@@ -1,7 +1,7 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Host.Write;
 import dev.lockstep.colo.machine.Operation.Promoting.Plan;
+import dev.lockstep.colo.machine.PairHost.Write;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -15,13 +15,13 @@ final class Invariants {
     /// The value of the last write to each block that any node has acknowledged.
     final int[] lastAcknowledged = new int[Host.BLOCKS];
 
-    private final World world;
-    private final Map<Nonce, Host> writerOf = new HashMap<>();
+    private final PairWorld world;
+    private final Map<Nonce, PairHost> writerOf = new HashMap<>();
     private final Map<String, int[]> checkpoints = new HashMap<>();
 
     private final Set<Nonce> forcedSessions = new HashSet<>();
 
-    Invariants(World world) {
+    Invariants(PairWorld world) {
         this.world = world;
     }
 
@@ -37,7 +37,7 @@ final class Invariants {
         check(world.b);
     }
 
-    private static void check(Host host) {
+    private static void check(PairHost host) {
         if (!host.isUp()) {
             return;
         }
@@ -57,7 +57,7 @@ final class Invariants {
     }
 
     /// Called when a primary acknowledges a write to its guest.
-    void acknowledged(Host host, Write write) {
+    void acknowledged(PairHost host, Write write) {
         DurableRecord stored = host.stored.orElseThrow();
         boolean both = write.local && write.remote == Write.Remote.DONE;
         boolean alone = write.local
@@ -69,7 +69,7 @@ final class Invariants {
                 both || !world.arbitrated || !world.peer(host).hasUnreplicatedWrites,
                 "with an arbiter at most one node continues without its peer");
         Nonce generation = stored.identity().generation();
-        Host writer = writerOf.putIfAbsent(generation, host);
+        PairHost writer = writerOf.putIfAbsent(generation, host);
         require(writer == null || writer == host, "a generation has one writer");
         host.acknowledgedValues[write.block] = write.value;
         lastAcknowledged[write.block] = write.value;
@@ -78,7 +78,7 @@ final class Invariants {
             world.hit(Probe.TWO_PRIMARIES_AT_ONCE);
         }
         if (stored.standing() == Standing.PAIRED || stored.standing() == Standing.CHECKPOINTING) {
-            Host peer = world.peer(host);
+            PairHost peer = world.peer(host);
             if (isInGeneration(peer, generation)) {
                 peer.acknowledgedValues[write.block] = write.value;
             }
@@ -89,7 +89,7 @@ final class Invariants {
     }
 
     /// Called when a record has reached the state file.
-    void stored(Host host, DurableRecord record) {
+    void stored(PairHost host, DurableRecord record) {
         if (host.stored.isPresent()
                 && host.stored.get().role() == Role.SECONDARY
                 && record.role() == Role.SECONDARY
@@ -140,7 +140,7 @@ final class Invariants {
     }
 
     /// Records that this host starts its own history, after a failover or a forced start.
-    private static void startHistory(Host host, DurableRecord record) {
+    private static void startHistory(PairHost host, DurableRecord record) {
         Standing before = host.stored.map(DurableRecord::standing).orElse(Standing.FOLLOWING);
         // A node that waits for its peer stores a forced start in the same way as a failover.
         boolean alone = record.standing() == Standing.ALONE
@@ -169,7 +169,7 @@ final class Invariants {
     }
 
     /// Called when a secondary's disk becomes its checkpoint.
-    void swapped(Host host) {
+    void swapped(PairHost host) {
         boolean ordered = host.swapIsOrdered;
         require(
                 ordered || !host.guestAttached || world.mode != Mode.COLO,
@@ -187,7 +187,7 @@ final class Invariants {
     }
 
     /// Called when a failover drops the buffers.
-    void dropped(Host host) {
+    void dropped(PairHost host) {
         host.emptyBuffers();
         if (host.stored.orElseThrow().standing() == Standing.PROMOTED && !host.committed) {
             host.expectDisk();
@@ -197,7 +197,7 @@ final class Invariants {
 
     /// Called when a primary sends a request. Records whether its operator ordered a checkpoint or allowed
     /// overwriting.
-    void requestSent(Host host, Message.Request request) {
+    void requestSent(PairHost host, Message.Request request) {
         if (request instanceof Message.Checkpoint) {
             host.snapshotDisk();
             boolean wanted = host.copied
@@ -213,7 +213,7 @@ final class Invariants {
     }
 
     /// Called when a primary learns that its join was rejected.
-    void refused(Host host, Message.Join join) {
+    void refused(PairHost host, Message.Join join) {
         world.hit(Probe.JOIN_REFUSED_BY_THE_SECONDARY);
         // The buffers found at start-up are not part of the stored record.
         Optional<DurableRecord> before = join.before().map(it -> it.withoutCheckpoint());
@@ -226,7 +226,7 @@ final class Invariants {
     }
 
     /// Called when a node has changed its role.
-    void roleChanged(Host host, ReplicaState before, Action.RoleChanged change) {
+    void roleChanged(PairHost host, ReplicaState before, Action.RoleChanged change) {
         host.promotedByOperator |= change.cause() == RoleChange.OPERATOR;
         if (change.role() == Role.SECONDARY) {
             host.inSession = false;
@@ -263,7 +263,7 @@ final class Invariants {
     }
 
     /// Called when a secondary has entered a session.
-    void joined(Host host, Nonce session, boolean full) {
+    void joined(PairHost host, Nonce session, boolean full) {
         boolean allowed = host.forced || forcedSessions.contains(session);
         if (full && host.hasUnreplicatedWrites) {
             require(allowed, "unreplicated writes are overwritten only with --force");
@@ -279,7 +279,7 @@ final class Invariants {
         host.promotedByOperator = false;
     }
 
-    void replied(Host host, Message.Reply reply) {
+    void replied(PairHost host, Message.Reply reply) {
         if (reply instanceof Message.Checkpointed && host.up().operation instanceof Operation.Stopping) {
             world.hit(Probe.STOPPED_AFTER_ITS_PRIMARY_LEFT);
         }
@@ -290,7 +290,7 @@ final class Invariants {
     }
 
     /// Called when a state machine has changed its state.
-    void changed(Host host, ReplicaState before, Action.Changed change) {
+    void changed(PairHost host, ReplicaState before, Action.Changed change) {
         if (change.to() == State.RUNNING && host.is(Role.PRIMARY)) {
             startedRunning(host, change.from() == State.SYNCING);
         } else if (change.from() == State.SYNCING && host.is(Role.SECONDARY)) {
@@ -310,8 +310,8 @@ final class Invariants {
 
     /// Called when a primary reports that its pair is running. The secondary may have been promoted by force
     /// meanwhile.
-    private void startedRunning(Host host, boolean synced) {
-        Host peer = world.peer(host);
+    private void startedRunning(PairHost host, boolean synced) {
+        PairHost peer = world.peer(host);
         Nonce generation = host.stored.orElseThrow().identity().generation();
         writerOf.put(generation, host);
         host.peerInSync = true;
@@ -338,7 +338,7 @@ final class Invariants {
         }
     }
 
-    private static boolean isInGeneration(Host host, Nonce generation) {
+    private static boolean isInGeneration(PairHost host, Nonce generation) {
         return host.stored
                 .map(DurableRecord::identity)
                 .map(Identity::generation)
@@ -346,7 +346,7 @@ final class Invariants {
     }
 
     /// Called when an operator receives the reply to a command.
-    void answered(Host host, ReplicaState before, Action.Answer answer) {
+    void answered(PairHost host, ReplicaState before, Action.Answer answer) {
         Order order = host.orders.remove(answer.request());
         if (order != null && order.equals(host.advised)) {
             host.advised = null;
@@ -374,7 +374,7 @@ final class Invariants {
         }
     }
 
-    private void checkpointed(Host host, ReplicaState before, Action.Answer answer) {
+    private void checkpointed(PairHost host, ReplicaState before, Action.Answer answer) {
         if (answer.refusal().isPresent()) {
             if (before.operation instanceof Operation.Checkpointing operation
                     && operation.stage() == Operation.Checkpointing.Stage.SENT) {
@@ -401,7 +401,7 @@ final class Invariants {
         world.hit(Probe.CHECKPOINT_ANSWERED);
     }
 
-    private void failedOver(Host host, ReplicaState before, Order.Failover order, Action.Answer answer) {
+    private void failedOver(PairHost host, ReplicaState before, Order.Failover order, Action.Answer answer) {
         if (answer.refusal().isPresent()) {
             world.hit(
                     before.guestWrote

@@ -118,7 +118,7 @@ enum Mutant implements Mutation {
                     original.ioTimeoutNanos(),
                     original.heartbeatTimeoutNanos(),
                     original.buffers(),
-                    World.AUTOMATIC_CHECKPOINTS,
+                    PairWorld.AUTOMATIC_CHECKPOINTS,
                     original.arbitrated(),
                     original.supervised());
         }

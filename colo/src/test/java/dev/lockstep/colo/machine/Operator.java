@@ -6,10 +6,10 @@ import java.util.Optional;
 import java.util.stream.Stream;
 
 /// Simulates an operator who starts nodes and gives commands.
-record Operator(World world, SimulatedRuntime runtime, Settings settings) {
+record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
     private static final long QUIT_TIMEOUT_NANOS = 5_000_000_000L;
 
-    void randomCommand(Host host) {
+    void randomCommand(PairHost host) {
         if (!host.isUp() || world.unattended) {
             return;
         }
@@ -28,13 +28,13 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
     }
 
     /// Gives the command that a node's status recommends.
-    void applyAdvice(Host host, Advice advice) {
+    void applyAdvice(PairHost host, Advice advice) {
         Order order = advice.order().orElseThrow();
         host.advised = advice.warnsOfLoss() ? null : order;
         command(host, order);
     }
 
-    void command(Host host, Order order) {
+    void command(PairHost host, Order order) {
         if (!host.isUp()) {
             return;
         }
@@ -52,7 +52,7 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
     }
 
     /// Chooses a command that usually suits the node's state, and occasionally an arbitrary one.
-    private Order chooseCommand(Host host, boolean force) {
+    private Order chooseCommand(PairHost host, boolean force) {
         int roll = world.random.nextInt(10);
         FailoverTo to = world.chance(50) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
         boolean isPrimary = host.is(Role.PRIMARY);
@@ -75,14 +75,14 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
         return new Order.Quit(world.input().nanos() + world.random.nextLong(QUIT_TIMEOUT_NANOS));
     }
 
-    void stop(Host host) {
+    void stop(PairHost host) {
         if (host.isUp()) {
             long latest = world.input().nanos() + QUIT_TIMEOUT_NANOS;
             runtime.step(host, new Event.OperatorCommand(world.id(), new Order.Quit(latest)));
         }
     }
 
-    void restart(Host host) {
+    void restart(PairHost host) {
         if (host.isUp() || world.unattended) {
             return;
         }
@@ -98,8 +98,8 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
         start(host, primary ? Role.PRIMARY : Role.SECONDARY, sync, force);
     }
 
-    void start(Host host, Role requested, SyncMode sync, boolean force) {
-        world.drive(host).reopen();
+    void start(PairHost host, Role requested, SyncMode sync, boolean force) {
+        host.drive.reopen();
         Optional<Identity> buffers = findBuffers(host);
         Role role = world.negotiates ? Role.SECONDARY : requested;
         Optional<DurableRecord> record = role == Role.PRIMARY
@@ -141,7 +141,7 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
     }
 
     /// Returns the identity of the buffers on disk that a node's record needs.
-    private Optional<Identity> findBuffers(Host host) {
+    private Optional<Identity> findBuffers(PairHost host) {
         Optional<DurableRecord> stored =
                 host.stored.filter(it -> it.role() == Role.SECONDARY || it.standing() == Standing.FAILING_OVER);
         List<Identity> sets = Stream.concat(host.buffersOf.stream(), host.nextBuffersOf.stream())
@@ -158,7 +158,7 @@ record Operator(World world, SimulatedRuntime runtime, Settings settings) {
     }
 
     /// Resumes with the buffers that a process has found. The most recently named ones are still empty.
-    private void recoverBuffers(Host host, Optional<Identity> found, Role role) {
+    private void recoverBuffers(PairHost host, Optional<Identity> found, Role role) {
         if (found.isEmpty()
                 && host.stored
                         .filter(it -> it.standing() == Standing.FAILING_OVER)

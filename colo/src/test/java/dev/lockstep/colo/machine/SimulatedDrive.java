@@ -14,7 +14,7 @@ final class SimulatedDrive {
         FULL
     }
 
-    private final World world;
+    private final World<?> world;
     private final Host host;
     private Condition condition = Condition.WORKING;
     private long sinceNanos;
@@ -22,7 +22,7 @@ final class SimulatedDrive {
     /// Whether a sync has failed since the file was opened. Every later one fails too.
     private boolean syncFailed;
 
-    SimulatedDrive(World world, Host host) {
+    SimulatedDrive(World<?> world, Host host) {
         this.world = world;
         this.host = host;
     }
@@ -93,11 +93,7 @@ final class SimulatedDrive {
             return;
         }
         sinceNanos = world.nanos();
-        Host primary = world.peer(host);
-        if (primary.remote != null) {
-            world.failWrites(primary);
-            world.post(primary, new Event.RemoteFailed("no answer in time"));
-        }
+        host.timeOutReplication();
         if (world.mutation.timesOutLocalIo()) {
             world.hit(Probe.DISK_HUNG);
             report(new Event.DiskFailed("no answer in time", /* flush= */ false));
@@ -106,15 +102,12 @@ final class SimulatedDrive {
 
     private void report(Event.DiskFailed failure) {
         world.hadDiskFailure = true;
-        if (host.up().hasSuccessor()
-                && world.mutation.checksSuccessor()
-                && !world.drive(world.peer(host)).works()) {
-            world.failWrites(host);
-            world.runtime.step(host, new Event.RemoteFailed("the secondary's disk fails too"));
+        if (host.up().hasSuccessor() && world.mutation.checksSuccessor()) {
+            host.testSuccessors();
         }
         if (host.isUp() && host.up().state() != State.FAILED) {
             host.diskFailed = true;
-            world.runtime.step(host, failure);
+            host.step(failure);
         }
     }
 }

@@ -90,8 +90,8 @@ final class SimulatedSupervisor {
 
     private static final long GUEST_TIMEOUT_NANOS = 5_000_000_000L;
 
-    private final World world;
-    private final Host host;
+    private final PairWorld world;
+    private final PairHost host;
     private final Map<Long, Consumer<Boolean>> pending = new HashMap<>();
     private GuestState guest = GuestState.NONE;
     private Memory memory = Memory.EMPTY;
@@ -105,7 +105,7 @@ final class SimulatedSupervisor {
     private @Nullable Stream outgoing;
     private @Nullable Stream incoming;
 
-    SimulatedSupervisor(World world, Host host) {
+    SimulatedSupervisor(PairWorld world, PairHost host) {
         this.world = world;
         this.host = host;
     }
@@ -124,7 +124,7 @@ final class SimulatedSupervisor {
     }
 
     /// Makes one random move: progress, an action of the guest, or a fault of QEMU or of the stream.
-    void move(Workload workload) {
+    void move(PairWorkload workload) {
         if (!host.isUp()) {
             return;
         }
@@ -172,7 +172,7 @@ final class SimulatedSupervisor {
         }
     }
 
-    void acknowledged(Host.Write write) {
+    void acknowledged(PairHost.Write write) {
         memory = memory.with(write.block, write.value);
     }
 
@@ -217,7 +217,7 @@ final class SimulatedSupervisor {
         heldOutput = null;
     }
 
-    private void standbyWrites(Workload workload) {
+    private void standbyWrites(PairWorkload workload) {
         boolean runs = (guest == GuestState.STANDBY || guest == GuestState.DETACHED)
                 && incoming != null
                 && incoming.phase == Phase.RUNNING;
@@ -260,7 +260,7 @@ final class SimulatedSupervisor {
             } else {
                 stream.phase = Phase.RUNNING;
             }
-        } else if (!stream.relayOpen || !world.linkUp || isStalled(stream)) {
+        } else if (!stream.relayOpen || !world.link.up || isStalled(stream)) {
             closeOutgoing();
         } else if (stream.phase == Phase.RUNNING && host.writes.isEmpty()) {
             stream.phase = Phase.SENDING;
@@ -417,7 +417,7 @@ final class SimulatedSupervisor {
         Stream stream = new Stream(host.up().session().orElseThrow());
         outgoing = stream;
         SimulatedSupervisor secondary = peer();
-        if (world.linkUp && !secondary.stopping) {
+        if (world.link.up && !secondary.stopping) {
             secondary.order(Order.Supervise.START_STANDBY, started -> {
                 if (started) {
                     stream.relayOpen = true;
@@ -432,7 +432,7 @@ final class SimulatedSupervisor {
 
     /// The real secondary replies only when its guest has ended too, which is later and therefore no less safe.
     private void discardStandby(Stream stream) {
-        if (world.linkUp) {
+        if (world.link.up) {
             peer().order(Order.Supervise.DISCARD_STANDBY, discarded -> {
                 if (discarded && world.chance(80)) {
                     stream.state = StreamState.DISCARDED;

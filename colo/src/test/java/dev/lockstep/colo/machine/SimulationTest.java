@@ -63,7 +63,7 @@ class SimulationTest {
     void a_pair_without_an_operator_is_in_sync_again_once_faults_end() {
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 10); history++) {
             long seed = SEED + history;
-            World world = world(seed);
+            PairWorld world = world(seed);
             assertDoesNotThrow(() -> world.runUnattended(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
         }
     }
@@ -74,7 +74,7 @@ class SimulationTest {
         int revoked = 0;
         for (int history = 0; history < Math.ceilDiv(HISTORIES, 20); history++) {
             long seed = SEED + history;
-            World world = world(seed);
+            PairWorld world = world(seed);
             assertDoesNotThrow(() -> world.serveClients(CLIENT_MOVES), () -> "-Dlockstep.seed=" + seed);
             resent += world.clients.resent;
             revoked += world.clients.revoked;
@@ -91,8 +91,9 @@ class SimulationTest {
         assertDoesNotThrow(() -> world(30_165_829).runUnattended(3 * MOVES), "a stop arrives while a join is stored");
     }
 
-    private static World world(long seed) {
-        return new World(seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+    private static PairWorld world(long seed) {
+        return new PairWorld(
+                seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
     }
 
     @Test
@@ -131,7 +132,7 @@ class SimulationTest {
         for (Mutation mutant : List.of(readsWithoutLease, admitsOldChannels, ignoresTerm, storesNoOwner)) {
             assertThrows(Violation.class, () -> {
                 for (int history = 0; history < MUTANT_HISTORIES; history++) {
-                    new World(SEED + history, mutant, new EnumMap<>(Probe.class), null).serveClients(CLIENT_MOVES);
+                    new PairWorld(SEED + history, mutant, new EnumMap<>(Probe.class), null).serveClients(CLIENT_MOVES);
                 }
             });
         }
@@ -149,7 +150,7 @@ class SimulationTest {
         };
         Violation caught = assertThrows(Violation.class, () -> {
             for (int history = 0; history < MUTANT_HISTORIES; history++) {
-                new World(SEED + history, forgetsLoss, new EnumMap<>(Probe.class), null).runUnattended(3 * MOVES);
+                new PairWorld(SEED + history, forgetsLoss, new EnumMap<>(Probe.class), null).runUnattended(3 * MOVES);
             }
         });
         assertEquals(Clients.LOSS_IS_MARKED, caught.getMessage());
@@ -159,7 +160,7 @@ class SimulationTest {
     void a_pair_stopped_in_any_order_resumes_without_a_resync() {
         for (int history = 0; history < STOPS; history++) {
             long seed = SEED + history;
-            World world = new World(seed, Mutation.NONE, new EnumMap<>(Probe.class), null);
+            PairWorld world = new PairWorld(seed, Mutation.NONE, new EnumMap<>(Probe.class), null);
             world.stopTogether();
             assertEquals(
                     new JoinDecision.Resume(),
@@ -197,7 +198,7 @@ class SimulationTest {
     }
 
     private static void overload(long seed, Mutation mutation) {
-        new World(seed, mutation, new EnumMap<>(Probe.class), null).overload(TICKS);
+        new PairWorld(seed, mutation, new EnumMap<>(Probe.class), null).overload(TICKS);
     }
 
     @ParameterizedTest
@@ -217,6 +218,6 @@ class SimulationTest {
 
     private static void runHistory(long seed, Mutation mutation, Map<Probe, Integer> probes) {
         boolean traced = HISTORIES == 1 && mutation.equals(Mutation.NONE);
-        new World(seed, mutation, probes, traced ? System.out::println : null).run(MOVES);
+        new PairWorld(seed, mutation, probes, traced ? System.out::println : null).run(MOVES);
     }
 }

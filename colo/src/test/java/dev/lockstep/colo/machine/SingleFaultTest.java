@@ -102,11 +102,11 @@ class SingleFaultTest {
     @Test
     void a_secondary_that_flaps_more_often_than_there_are_ancestors_keeps_its_snapshot_and_needs_no_full_resync() {
         Map<Probe, Integer> probes = new EnumMap<>(Probe.class);
-        new World(Seeds.get(), Mutation.NONE, probes, null).flap(Identity.ANCESTORS_MAX);
+        new PairWorld(Seeds.get(), Mutation.NONE, probes, null).flap(Identity.ANCESTORS_MAX);
         assertEquals(Identity.ANCESTORS_MAX + 1, probes.get(Probe.PARTIAL_RESYNC));
     }
 
-    private static World world(long seed, Mutation mutation) {
-        return new World(seed, mutation, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
+    private static PairWorld world(long seed, Mutation mutation) {
+        return new PairWorld(seed, mutation, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
     }
 }

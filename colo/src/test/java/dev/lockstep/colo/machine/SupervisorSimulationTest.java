@@ -33,7 +33,7 @@ class SupervisorSimulationTest {
         Set<Decision> missed = EnumSet.allOf(Decision.class);
         for (int history = 0; history < HISTORIES; history++) {
             long seed = SEED + history;
-            World world = new World(
+            PairWorld world = new PairWorld(
                     seed, Mutation.NONE, new EnumMap<>(Probe.class), HISTORIES == 1 ? System.out::println : null);
             assertDoesNotThrow(() -> world.runVirtualMachine(MOVES), () -> "-Dlockstep.seed=" + seed);
             missed.removeAll(world.outside.decisions);
@@ -80,7 +80,7 @@ class SupervisorSimulationTest {
         Set<String> violated = new TreeSet<>();
         for (int history = 0; history < MUTANT_HISTORIES && Collections.disjoint(rules, violated); history++) {
             try {
-                new World(SEED + history, mutation, new EnumMap<>(Probe.class), null).runVirtualMachine(MOVES);
+                new PairWorld(SEED + history, mutation, new EnumMap<>(Probe.class), null).runVirtualMachine(MOVES);
             } catch (Violation violation) {
                 violated.add(String.valueOf(violation.getMessage()));
             }

@@ -8,7 +8,7 @@ import java.util.Optional;
 import java.util.stream.Stream;
 
 /// Simulates a pair whose nodes choose their roles automatically and are restarted by a service manager.
-record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler) {
+record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler scheduler) {
     private static final int TICK_MILLIS = 200;
 
     private static final int SUPERVISOR_MOVES_PER_TICK = 3;
@@ -40,7 +40,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
     void runVirtualMachine(int moves) {
         startPair();
         for (int move = 0; move < moves; move++) {
-            Host host = world.chance(50) ? world.a : world.b;
+            PairHost host = world.chance(50) ? world.a : world.b;
             if (world.chance(2)) {
                 // Faults are frequent, and most of the protocol is reached only between them.
                 world.faultFree = true;
@@ -59,7 +59,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
     void survive(SingleFault fault) {
         startPair();
         world.faultFree = true;
-        Host victim = world.chance(70) ? world.a : world.b;
+        PairHost victim = world.chance(70) ? world.a : world.b;
         for (int move = world.random.nextInt(30); move > 0; move--) {
             scheduler.workload.issueWrite(world.a);
             scheduler.workload.advanceWrite(world.a);
@@ -69,9 +69,9 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
             case POWER_CUT -> world.crash(victim, /* power= */ true);
             case FAILED_WRITE_BACK -> serveWith(Condition.FAILING, victim);
             case FAILED_WRITE_BACK_ALONE -> {
-                world.linkUp = false;
+                world.link.up = false;
                 runtime.step(world.a, new Event.LinkLost("the link is cut"));
-                world.breakConnection();
+                world.link.breakConnection();
                 serveWith(Condition.FAILING, world.a);
             }
             case HANG -> serveWith(Condition.HUNG, victim);
@@ -90,12 +90,12 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
         startPair();
         world.faultFree = true;
         for (int flap = 0; flap < times; flap++) {
-            world.breakConnection();
+            world.link.breakConnection();
             runtime.step(world.a, new Event.LinkLost("the link flaps"));
             runtime.step(world.b, new Event.LinkLost("the link flaps"));
             while (!scheduler.bothAre(State.SYNCING)) {
                 scheduler.progress();
-                if (world.envelopes.isEmpty() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
+                if (world.network.isIdle() && world.a.pending.isEmpty() && world.b.pending.isEmpty()) {
                     scheduler.passTime();
                 }
             }
@@ -107,8 +107,8 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
     }
 
     /// Runs the guest on faulty drives for longer than every time-out.
-    private void serveWith(Condition condition, Host... faulty) {
-        Stream.of(faulty).forEach(host -> world.drive(host).become(condition));
+    private void serveWith(Condition condition, PairHost... faulty) {
+        Stream.of(faulty).forEach(host -> host.drive.become(condition));
         scheduler.workload.issueWrite(world.a);
         for (int tick = 0; tick < TICKS_MAX / 5; tick++) {
             tick();
@@ -116,14 +116,12 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
         }
         Invariants.require(
                 Stream.of(world.a, world.b)
-                        .anyMatch(host -> host.is(Role.PRIMARY)
-                                && host.guestOpen
-                                && !world.drive(host).hangs()),
+                        .anyMatch(host -> host.is(Role.PRIMARY) && host.guestOpen && !host.drive.hangs()),
                 "a node serves while a drive is faulty");
     }
 
     private void loseArbiterReplies() {
-        world.losesArbiterReplies = true;
+        world.arbiter.losesReplies = true;
         if (world.chance(50)) {
             scheduler.operator.command(world.a, new Order.Switchover());
             tick();
@@ -135,7 +133,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
                 runtime.finishOne(world.b);
             }
         }
-        world.losesArbiterReplies = false;
+        world.arbiter.losesReplies = false;
     }
 
     private void startPair() {
@@ -150,7 +148,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
 
     private void move() {
         scheduler.randomMove();
-        Host host = world.chance(50) ? world.a : world.b;
+        PairHost host = world.chance(50) ? world.a : world.b;
         if (world.chance(5)) {
             restartIfDown(host);
         } else if (world.random.nextInt(200) == 0 && host.is(Role.PRIMARY)) {
@@ -166,9 +164,9 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
     private void recover() {
         world.trace(() -> "the faults end");
         world.faultFree = true;
-        world.linkUp = true;
-        world.drive(world.a).become(Condition.WORKING);
-        world.drive(world.b).become(Condition.WORKING);
+        world.link.up = true;
+        world.a.drive.become(Condition.WORKING);
+        world.b.drive.become(Condition.WORKING);
         for (int tick = 0, inSync = 0; inSync < 10; tick++) {
             Invariants.require(tick < TICKS_MAX, "the pair is in sync again once faults end");
             if ((tick == TICKS_MAX / 2 || tick == TICKS_MAX * 3 / 4) && world.hadDiskFailure) {
@@ -183,7 +181,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
         Invariants.require(
                 Arrays.equals(world.a.contents(), world.b.contents()), "the disks of a running pair are equal");
         Invariants.require(
-                world.wouldGrant(world.a) && world.wouldGrant(world.b),
+                world.arbiter.wouldGrant(world.a) && world.arbiter.wouldGrant(world.b),
                 "either node of a running pair can continue without the other");
     }
 
@@ -196,7 +194,7 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
         }
         Stream.of(world.a, world.b)
                 .filter(host -> Advice.of(host.up()).flatMap(Advice::order).isPresent())
-                .max(Comparator.comparingLong((Host host) -> host.up().epoch())
+                .max(Comparator.comparingLong((PairHost host) -> host.up().epoch())
                         .thenComparing(host -> host.up().state() != State.STALE))
                 .ifPresent(host -> {
                     Advice advice = Advice.of(host.up()).orElseThrow();
@@ -210,16 +208,16 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
 
     private void tick() {
         world.advanceClock(TICK_MILLIS);
-        for (Host host : List.of(world.a, world.b)) {
+        for (PairHost host : List.of(world.a, world.b)) {
             restartIfDown(host);
             if (world.sent.isEmpty()
-                    && host.writes.stream().anyMatch(write -> write.remote == Host.Write.Remote.PENDING)) {
+                    && host.writes.stream().anyMatch(write -> write.remote == PairHost.Write.Remote.PENDING)) {
                 world.failWrites(host);
                 runtime.step(host, new Event.RemoteFailed("no answer in time"));
             }
             scheduler.heartbeat(host, world.peer(host));
-            world.readGrant(host);
-            world.drive(host).checkTimeout();
+            world.arbiter.readGrant(host);
+            host.drive.checkTimeout();
             if (host.isUp()) {
                 runtime.step(host, new Event.Clock());
             }
@@ -231,10 +229,10 @@ record UnattendedPair(World world, SimulatedRuntime runtime, Scheduler scheduler
         }
     }
 
-    private void restartIfDown(Host host) {
+    private void restartIfDown(PairHost host) {
         if (!host.isUp()) {
             scheduler.operator.start(host, host.asPrimary ? Role.PRIMARY : Role.SECONDARY, SyncMode.UNSPECIFIED, false);
-        } else if (host.up().state() == State.FAILED || world.drive(host).needsRestart()) {
+        } else if (host.up().state() == State.FAILED || host.drive.needsRestart()) {
             world.crash(host, false);
         }
     }

@@ -1,11 +1,11 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Host.Write;
+import dev.lockstep.colo.machine.PairHost.Write;
 import java.util.Optional;
 
 /// Simulates guest writes and resync writes, one stage at a time.
-record Workload(World world, SimulatedRuntime runtime) {
-    void issueWrite(Host host) {
+record PairWorkload(PairWorld world, PairRuntime runtime) {
+    void issueWrite(PairHost host) {
         if (!host.is(Role.PRIMARY)
                 || !host.admitsWrites()
                 || host.up().state() == State.FAILED
@@ -20,26 +20,26 @@ record Workload(World world, SimulatedRuntime runtime) {
     }
 
     /// Begins a write, or one step of a resync, on a primary.
-    Write send(Host host, int block, int value, boolean copy) {
+    Write send(PairHost host, int block, int value, boolean copy) {
         Nonce session = host.remote;
         host.marked[block] |= !copy && world.mutation.marks();
         Write write = new Write(block, value, copy, session == null ? Write.Remote.NONE : Write.Remote.PENDING);
         host.writes.add(write);
         world.trace(() -> host.name + (copy ? " copies " : " writes ") + value + " to " + block);
         if (session != null) {
-            world.sent.add(new World.InFlightWrite(host, host.up().incarnation, session, write));
+            world.sent.add(new PairWorld.InFlightWrite(host, host.up().incarnation, session, write));
         }
         return write;
     }
 
     /// Applies a primary's write to its own disk, or acknowledges it if that is allowed.
-    void advanceWrite(Host host) {
+    void advanceWrite(PairHost host) {
         if (!host.isUp() || host.writes.isEmpty()) {
             return;
         }
         Write write = host.writes.get(world.random.nextInt(host.writes.size()));
         if (!write.local) {
-            if (world.drive(host).acceptsWrite()) {
+            if (host.drive.acceptsWrite()) {
                 host.applyLocally(write);
             }
             return;
@@ -68,7 +68,7 @@ record Workload(World world, SimulatedRuntime runtime) {
     }
 
     /// Flushes the guest's writes.
-    void flush(Host host) {
+    void flush(PairHost host) {
         if (host.is(Role.PRIMARY) && host.admitsWrites() && host.up().state() != State.FAILED && !runtime.hangs(host)) {
             if (runtime.flushBoth(host).equals(Optional.of(Event.FailureSource.REMOTE)) && host.isUp()) {
                 world.post(host, new Event.RemoteFailed("a flush failed"));
@@ -79,13 +79,13 @@ record Workload(World world, SimulatedRuntime runtime) {
     void deliverWrite() {
         if (!world.sent.isEmpty()) {
             int index = world.random.nextInt(world.sent.size());
-            World.InFlightWrite sent = world.sent.remove(index);
+            PairWorld.InFlightWrite sent = world.sent.remove(index);
             world.trace(() -> "the write of " + sent.write().value + " arrives");
             world.deliverWrite(sent);
         }
     }
 
-    void secondaryGuestWrites(Host host) {
+    void secondaryGuestWrites(PairHost host) {
         if (!world.unattended
                 && host.is(Role.SECONDARY)
                 && host.guestOpen
@@ -102,7 +102,7 @@ record Workload(World world, SimulatedRuntime runtime) {
     }
 
     /// Writes to a secondary's active disk.
-    void writeAhead(Host host, int block, int value) {
+    void writeAhead(PairHost host, int block, int value) {
         world.trace(() -> host.name + "'s own guest writes " + value + " to " + block);
         host.active[block] = value;
         host.expected[block] = value;
@@ -113,7 +113,7 @@ record Workload(World world, SimulatedRuntime runtime) {
     }
 
     /// Flushes both disks, and clears the blocks that the resync has passed.
-    private void saveResyncProgress(Host host) {
+    private void saveResyncProgress(PairHost host) {
         host.flush();
         world.peer(host).flush();
         for (int block = 0; block < host.copyAt; block++) {
@@ -123,14 +123,14 @@ record Workload(World world, SimulatedRuntime runtime) {
         host.clearSyncedMarks();
     }
 
-    void advanceResync(Host host) {
-        if (host.copyAt == Host.NOTHING || host.remote == null || !host.isUp()) {
+    void advanceResync(PairHost host) {
+        if (host.copyAt == PairHost.NOTHING || host.remote == null || !host.isUp()) {
             return;
         }
-        if (world.linkUp
+        if (world.link.up
                 && host.remote.equals(world.peer(host).target)
-                && world.drive(host).works()
-                && world.drive(world.peer(host)).works()
+                && host.drive.works()
+                && world.peer(host).drive.works()
                 && world.chance(40)) {
             saveResyncProgress(host);
         }
@@ -142,7 +142,7 @@ record Workload(World world, SimulatedRuntime runtime) {
                 host.copyAt++;
             }
         } else if (host.writes.stream().noneMatch(write -> write.copy)) {
-            host.copyAt = Host.NOTHING;
+            host.copyAt = PairHost.NOTHING;
             host.copied = true;
             host.resyncProgressSaved = false;
             host.peerInSync = true;

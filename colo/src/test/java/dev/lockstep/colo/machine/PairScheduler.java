@@ -3,7 +3,7 @@ package dev.lockstep.colo.machine;
 import java.util.Optional;
 
 /// Chooses the next move of a simulation: a write, a command, a fault, a message delivery or a clock tick.
-final class Scheduler {
+final class PairScheduler {
     private static final int PAIRING_MOVES_MAX = 200;
     private static final int FAULT_FREE_MOVES = 25;
     private static final long TICK_MILLIS = 200;
@@ -11,18 +11,18 @@ final class Scheduler {
     /// How long a secondary throttles its primary before its buffers are full.
     private static final long BUFFER_FILL_MILLIS = 2_000;
 
-    final Workload workload;
+    final PairWorkload workload;
     final Operator operator;
     private final FaultInjector faults;
-    private final World world;
-    private final SimulatedRuntime runtime;
+    private final PairWorld world;
+    private final PairRuntime runtime;
 
-    Scheduler(World world, SimulatedRuntime runtime, Settings settings) {
+    PairScheduler(PairWorld world, PairRuntime runtime, Settings settings) {
         this.world = world;
         this.runtime = runtime;
-        this.workload = new Workload(world, runtime);
+        this.workload = new PairWorkload(world, runtime);
         this.operator = new Operator(world, runtime, settings);
-        this.faults = new FaultInjector(world, runtime);
+        this.faults = new FaultInjector(world);
     }
 
     /// Starts a pair that is running or resynchronising, which is the initial state of most histories.
@@ -44,7 +44,7 @@ final class Scheduler {
             if (!world.a.isUp() || world.a.up().state() != State.WAITING) {
                 return;
             }
-            if (!world.deliver()) {
+            if (!world.network.deliver()) {
                 completeAction();
             }
         }
@@ -78,17 +78,26 @@ final class Scheduler {
         } else if (roll < 987) {
             operator.restart(world.a.isUp() ? world.b : world.a);
         } else if (roll < 993) {
-            faults.toggleLink();
+            faults.toggleLink(world.link);
         } else if (roll < 994) {
             faults.failDisk(anyHost());
         } else if (roll < 996) {
             faults.breakDrive(anyHost());
         } else {
-            faults.failOperation(anyHost());
+            failOperation(anyHost());
         }
     }
 
-    private Host anyHost() {
+    private void failOperation(PairHost host) {
+        if (host.remote != null && world.chance(70)) {
+            world.failWrites(host);
+            runtime.step(host, new Event.RemoteFailed("a fault"));
+        } else {
+            faults.failOperation(host);
+        }
+    }
+
+    private PairHost anyHost() {
         return world.chance(50) ? world.a : world.b;
     }
 
@@ -104,15 +113,15 @@ final class Scheduler {
     }
 
     /// Returns a host that is a primary, if there is one.
-    private Host anyPrimary() {
-        Host host = anyHost();
+    private PairHost anyPrimary() {
+        PairHost host = anyHost();
         return host.is(Role.PRIMARY) ? host : world.peer(host);
     }
 
     /// Delivers one event or completes one action.
     void progress() {
         if (world.chance(50)) {
-            if (!world.deliver()) {
+            if (!world.network.deliver()) {
                 completeAction();
             }
         } else {
@@ -121,9 +130,9 @@ final class Scheduler {
     }
 
     private void completeAction() {
-        Host host = anyHost();
+        PairHost host = anyHost();
         if (!(host.isUp() && runtime.finishOne(host))) {
-            Host other = world.peer(host);
+            PairHost other = world.peer(host);
             if (other.isUp()) {
                 runtime.finishOne(other);
             }
@@ -135,23 +144,23 @@ final class Scheduler {
         world.advanceClock(millis[world.random.nextInt(millis.length)]);
         heartbeat(world.a, world.b);
         heartbeat(world.b, world.a);
-        for (Host host : new Host[] {world.a, world.b}) {
+        for (PairHost host : new PairHost[] {world.a, world.b}) {
             if (host.isUp() && world.chance(90)) {
                 runtime.step(host, new Event.Clock());
             }
             if (world.chance(20)) {
-                world.readGrant(host);
+                world.arbiter.readGrant(host);
             }
-            world.drive(host).checkTimeout();
+            host.drive.checkTimeout();
             if (world.chance(15)) {
-                world.drive(host).become(SimulatedDrive.Condition.WORKING);
+                host.drive.become(SimulatedDrive.Condition.WORKING);
             }
         }
     }
 
-    void heartbeat(Host from, Host to) {
+    void heartbeat(PairHost from, PairHost to) {
         boolean lost = !world.faultFree && world.chance(15);
-        if (!from.is(Role.PRIMARY) || !to.isUp() || !world.linkUp || lost) {
+        if (!from.is(Role.PRIMARY) || !to.isUp() || !world.link.up || lost) {
             return;
         }
         Optional<Nonce> session = from.up().session();
@@ -175,7 +184,7 @@ final class Scheduler {
         while (!bothAre(State.RUNNING)) {
             runWithoutFaults();
         }
-        Host first = anyHost();
+        PairHost first = anyHost();
         operator.stop(first);
         for (int move = world.random.nextInt(FAULT_FREE_MOVES); move > 0; move--) {
             workload.issueWrite(world.a);
