@@ -114,6 +114,11 @@ final class Election {
             claimed(t, operation, event);
             return true;
         }
+        if (event instanceof Event.PeerRequest(long call, Message.Query _) && isElected(t.node)) {
+            // The flush of a promotion may take longer than the other members would wait for a silent node.
+            MemberPrimary.refuse(t, call);
+            return true;
+        }
         if (event instanceof Event.OperatorCommand(long _, Order.Quit _) && t.peer.handover.isPresent()) {
             t.defer(event);
             return true;
@@ -133,6 +138,12 @@ final class Election {
             return true;
         }
         return false;
+    }
+
+    private static boolean isElected(ReplicaState node) {
+        return node.operation instanceof Promoting operation
+                && operation.stage() != Promoting.Stage.CLAIMING
+                && node.diskFailure.isEmpty();
     }
 
     /// Asks the other members, and claims the role if it is time.

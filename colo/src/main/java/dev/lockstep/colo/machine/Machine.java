@@ -79,6 +79,10 @@ public final class Machine {
     public static Step step(ReplicaState node, Event event, StepInput input) {
         Transition t = new Transition(node, input);
         handle(t, event);
+        if (t.node.hasMembers() && (event instanceof Event.Heard || event instanceof Event.Confirmed)) {
+            // A heartbeat begins nothing, and the next clock event follows within its interval.
+            return t.end();
+        }
         // Each deferred event is handled once: a stop that waits for the primary to leave is deferred again.
         for (int left = t.node.deferred.size(); left > 0 && t.node.isIdle(); left--) {
             handle(t, t.takeDeferred());

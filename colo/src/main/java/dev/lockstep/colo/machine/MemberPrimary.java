@@ -21,6 +21,8 @@ final class MemberPrimary {
                 member.droppableNanos = t.nanos;
             }
             member.answer = Optional.empty();
+            // A primary ignores the answer to a query that is still in flight.
+            member.probe = PeerState.Attempt.waiting(t.nanos);
         }
         recording.proposal = Optional.empty();
         recording.equal = Set.of();
@@ -63,13 +65,15 @@ final class MemberPrimary {
             case Event.RemoteFailed(Optional<Nonce> session, String reason) ->
                 of(t, session).forEach(it -> MemberSession.lose(t, it, reason));
             case Event.Copied(Nonce session) -> of(t, Optional.of(session)).forEach(it -> MemberSession.copied(t, it));
-            case Event.PeerRequest request ->
-                t.reject(
-                        new Requester.Peer(request.call()),
-                        new Refusal(Refusal.Code.PEER_IS_PRIMARY, Refusal.PRIMARY_PREFIX));
+            case Event.PeerRequest request -> refuse(t, request.call());
             case Event.OperatorCommand command -> execute(t, command);
             default -> {}
         }
+    }
+
+    /// Rejects the request of another node, which learns from the refusal that this one is the primary.
+    static void refuse(Transition t, long call) {
+        t.reject(new Requester.Peer(call), new Refusal(Refusal.Code.PEER_IS_PRIMARY, Refusal.PRIMARY_PREFIX));
     }
 
     /// Returns the member of a session. An event without a session dates from the node's time as a secondary.

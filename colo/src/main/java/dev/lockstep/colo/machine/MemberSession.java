@@ -30,6 +30,13 @@ final class MemberSession {
 
     /// Handles the outcome of the call or action that a session waits for.
     static void advance(Transition t, MemberState member, Event outcome) {
+        if (member.isEqual()
+                && outcome instanceof Event.Refused(long _, Refusal refusal)
+                && refusal.code() == Refusal.Code.OTHER) {
+            // A member that misses a sweep only keeps its marks.
+            equal(t, member);
+            return;
+        }
         Optional<String> failure = Machine.failure(outcome);
         if (failure.isPresent()) {
             lose(t, member, failure.get());

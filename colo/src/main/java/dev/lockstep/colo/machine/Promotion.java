@@ -174,8 +174,8 @@ final class Promotion {
         boolean primaryMayRead = t.settings.arbitrated()
                 && !plan.force()
                 && (plan.trigger() == Trigger.OPERATOR || plan.trigger() == Trigger.SILENCE)
-                && t.peer.everHeard
-                && t.record().open()
+                // The previous process of a member may have confirmed a heartbeat too.
+                && (t.node.hasMembers() || (t.peer.everHeard && t.record().open()))
                 && t.silentNanos() <= t.settings.heartbeatTimeoutNanos();
         if (primaryMayRead) {
             t.node.operation = operation.at(Stage.WAITING_FOR_LEASE, 0);

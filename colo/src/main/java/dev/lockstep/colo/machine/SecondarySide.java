@@ -218,6 +218,11 @@ final class SecondarySide {
     private static void grow(Transition t, Requester requester, Message.Grow request) {
         if (t.peer.connected) {
             t.reject(requester, "this node is the secondary; run the command on the primary");
+        } else if (t.node.hasMembers() && t.node.diskFailure.isPresent()) {
+            // Each failed flush would postpone the test of the disk.
+            t.reject(
+                    requester,
+                    new Refusal(Refusal.Code.DISK_FAILED, t.node.error().orElseThrow()));
         } else {
             t.node.operation =
                     new Operation.Growing(Operation.Growing.Stage.FENCING, fence(t, "resize"), requester, request);

@@ -119,7 +119,9 @@ final class Sweep {
     static void accept(Transition t, Requester requester, Message.SweepMarks request) {
         if (!t.peer.session.equals(Optional.of(request.session()))) {
             t.reject(requester, SecondarySide.SESSION_OVER);
-        } else if (!t.node.hasMembers() || request.sweep() <= last(t.node)) {
+        } else if (!t.node.hasMembers()) {
+            t.reject(requester, "the secondary has not read the membership record yet");
+        } else if (request.sweep() <= last(t.node)) {
             t.accept(requester);
         } else {
             store(t, requester, request.sweep());
