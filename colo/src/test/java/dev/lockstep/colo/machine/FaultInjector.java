@@ -38,12 +38,22 @@ record FaultInjector(World<?> world) {
 
     void toggleLink(Network.Link link) {
         if (link.up) {
-            world.trace(() -> "the network is partitioned");
+            world.trace(() -> "the link " + link + " is cut");
             link.up = !world.chance(60);
             link.breakConnection();
         } else {
-            world.trace(() -> "the network is restored");
+            world.trace(() -> "the link " + link + " is restored");
             link.up = true;
+        }
+    }
+
+    /// Cuts every link of a host. No connection is reset.
+    void isolate(Host host) {
+        world.trace(() -> host.name + " is isolated");
+        for (Host peer : world.hosts) {
+            if (!peer.equals(host)) {
+                world.network.link(host, peer).up = false;
+            }
         }
     }
 
@@ -60,6 +70,8 @@ record FaultInjector(World<?> world) {
                 yield own;
             }
             case Action.Flush(long own) -> own;
+            case Action.FlushMembers it -> it.ticket();
+            case Action.SweepMarks(long own) -> own;
             case Action.Drain(long own, Optional<Identity> _) -> own;
             case Action.Commit(long own) -> own;
             case Action.Fence(long own) -> own;

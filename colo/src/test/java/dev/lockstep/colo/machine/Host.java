@@ -70,6 +70,11 @@ abstract class Host {
     /// Passes an event to the state machine.
     abstract void step(Event event);
 
+    @Override
+    public String toString() {
+        return name;
+    }
+
     boolean isUp() {
         return node != null;
     }

@@ -68,6 +68,16 @@ interface Mutation {
         return true;
     }
 
+    /// Whether a sweep also clears the marks of regions that were written recently.
+    default boolean clearsEveryMark() {
+        return false;
+    }
+
+    /// Whether the arbiter compares the membership record before it replaces it for a node.
+    default boolean comparesRecord(ReplicaState node) {
+        return true;
+    }
+
     /// Whether a file that is opened loses the cached pages whose write-back has failed.
     default boolean evictsPages() {
         return true;

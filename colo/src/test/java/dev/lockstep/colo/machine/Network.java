@@ -37,9 +37,14 @@ final class Network {
             ends = List.of(one, other);
         }
 
+        @Override
+        public String toString() {
+            return ends.toString();
+        }
+
         /// Breaks the connection: replies are lost, requests are lost or delayed, and calls get no reply.
         void breakConnection() {
-            world.trace(() -> "  the connection of %s and %s breaks".formatted(ends.get(0).name, ends.get(1).name));
+            world.trace(() -> "  the connection " + this + " breaks");
             for (int index = envelopes.size() - 1; index >= 0; index--) {
                 Envelope envelope = envelopes.get(index);
                 if (envelope.connection() != connection) {
@@ -77,6 +82,9 @@ final class Network {
     /// Whether a connection delivers its messages in order.
     boolean ordered = true;
 
+    /// Whether a call over a link that is down waits for [Link#checkTimeout], instead of failing at once.
+    boolean dropsSilently;
+
     final List<Link> links = new ArrayList<>();
     private final World<?> world;
     private final List<Envelope> envelopes = new ArrayList<>();
@@ -108,6 +116,10 @@ final class Network {
     /// Sends a request, and returns whether it is on its way. Otherwise the call fails.
     boolean send(Host from, Host to, long number, Message.Request request) {
         Link link = link(from, to);
+        if (!link.up && dropsSilently) {
+            link.calls.put(new Call(from, number), world.nanos());
+            return false;
+        }
         if (!link.up || !to.isUp()) {
             post(from, new Event.Unreachable(number, "no route"));
             return false;
@@ -165,7 +177,7 @@ final class Network {
             }
         }
         Envelope envelope = envelopes.get(index);
-        if (envelope.to().paused) {
+        if (isHeldUp(envelope)) {
             return true;
         }
         boolean again = connection == LATE && world.chance(30);
@@ -176,16 +188,20 @@ final class Network {
         return true;
     }
 
-    /// Delivers the oldest event that is neither late nor for a paused process. Returns false if there is none.
+    /// Delivers the oldest event that is neither late nor held up. Returns false if there is none.
     boolean deliverOldest() {
         for (int index = 0; index < envelopes.size(); index++) {
-            if (envelopes.get(index).connection() != LATE
-                    && !envelopes.get(index).to().paused) {
+            if (envelopes.get(index).connection() != LATE && !isHeldUp(envelopes.get(index))) {
                 receive(envelopes.remove(index));
                 return true;
             }
         }
         return false;
+    }
+
+    private boolean isHeldUp(Envelope envelope) {
+        return envelope.to().paused
+                || linkOf(envelope.connection()).filter(link -> !link.up).isPresent();
     }
 
     private void receive(Envelope envelope) {

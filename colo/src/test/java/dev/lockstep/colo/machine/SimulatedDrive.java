@@ -59,8 +59,8 @@ final class SimulatedDrive {
         return !hangs();
     }
 
-    /// Flushes a drive that does not hang, and returns whether that succeeded. A failure is reported, which may end the
-    /// process.
+    /// Flushes a drive that does not hang, and returns whether that succeeded. A failure is reported, which may end
+    /// the process.
     boolean flush() {
         for (int block = 0; block < Host.BLOCKS && condition == Condition.FAILING; block++) {
             host.unwritten[block] |= host.disk[block] != host.synced[block];

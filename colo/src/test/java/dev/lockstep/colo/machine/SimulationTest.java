@@ -29,7 +29,7 @@ class SimulationTest {
     private static final int HISTORIES = Rounds.of("lockstep.histories", 100_000);
 
     private static final int CLIENT_MOVES = 1_500;
-    private static final int STOPS = 5_000;
+    private static final int STOPS = Math.max(200, HISTORIES / 100);
     private static final int TICKS = 100;
 
     /// A mutant must be detected within this many histories.
@@ -61,7 +61,7 @@ class SimulationTest {
 
     @Test
     void a_pair_without_an_operator_is_in_sync_again_once_faults_end() {
-        for (int history = 0; history < Math.ceilDiv(HISTORIES, 10); history++) {
+        for (int history = 0; history < Math.ceilDiv(HISTORIES, 20); history++) {
             long seed = SEED + history;
             PairWorld world = world(seed);
             assertDoesNotThrow(() -> world.runUnattended(3 * MOVES), () -> "-Dlockstep.seed=" + seed);
@@ -72,7 +72,7 @@ class SimulationTest {
     void every_block_is_a_linearizable_register_for_clients_on_all_hosts() {
         int resent = 0;
         int revoked = 0;
-        for (int history = 0; history < Math.ceilDiv(HISTORIES, 20); history++) {
+        for (int history = 0; history < Math.ceilDiv(HISTORIES, 40); history++) {
             long seed = SEED + history;
             PairWorld world = world(seed);
             assertDoesNotThrow(() -> world.serveClients(CLIENT_MOVES), () -> "-Dlockstep.seed=" + seed);

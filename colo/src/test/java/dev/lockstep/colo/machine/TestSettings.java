@@ -2,7 +2,26 @@ package dev.lockstep.colo.machine;
 
 /// Settings for tests that step one machine by hand.
 public final class TestSettings {
+    /// The I/O time-out of a member.
+    static final long IO_TIMEOUT_NANOS = 3_000_000_000L;
+
     private TestSettings() {}
+
+    /// Returns the settings of `colo node` in `sync` mode with an arbiter.
+    static Settings member(MemberSettings members) {
+        return new Settings(
+                new ModeChoice(Mode.SYNC, ModeChoice.Source.EXPLICIT),
+                OnPeerLoss.CONTINUE,
+                /* rejoins= */ true,
+                /* negotiates= */ true,
+                IO_TIMEOUT_NANOS,
+                Timing.HEARTBEAT_TIMEOUT_NANOS,
+                Settings.Buffers.NONE,
+                Checkpoints.WHEN_ASKED,
+                /* arbitrated= */ true,
+                /* supervised= */ false,
+                members);
+    }
 
     /// Returns the settings of a node in `colo` mode without automatic actions.
     public static Settings fixedRole(Settings.Buffers buffers) {

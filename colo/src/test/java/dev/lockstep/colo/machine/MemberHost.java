@@ -1,0 +1,165 @@
+package dev.lockstep.colo.machine;
+
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+
+/// A host of a simulated volume with members.
+final class MemberHost extends Host {
+    /// A mark is cleared by this sweep after the region's last write.
+    private static final int SWEEPS_TO_CLEAR = 3;
+
+    final Member member;
+    MemberSettings configuration = MemberSettings.NONE;
+
+    // Persistent state.
+    Optional<Enrolment> enrolment = Optional.empty();
+
+    /// The size of the disk, which does not change the number of simulated blocks.
+    long size;
+
+    // Volatile state of the process.
+    final List<SimulatedSession> sessions = new ArrayList<>();
+    final List<MemberWorkload.Request> requests = new ArrayList<>();
+
+    /// The calls for which the link compares the sizes of the disks, each with its receiver.
+    final Map<Long, MemberHost> sizeChecks = new HashMap<>();
+
+    /// The number of sweeps since each block was last written.
+    private final int[] idleSweeps = new int[BLOCKS];
+
+    /// The number of the promotion, among all of this history, that last made this node the primary.
+    int term;
+
+    /// Whether the service manager leaves the process down.
+    boolean keptDown;
+
+    private final MemberWorld world;
+
+    MemberHost(MemberWorld world, String name) {
+        super(world, name);
+        this.world = world;
+        member = new Member(name, name + ":1", name + ":2");
+    }
+
+    @Override
+    void step(Event event) {
+        world.runtime.step(this, event);
+    }
+
+    /// A session has a time-out of its own.
+    @Override
+    void timeOutReplication() {}
+
+    @Override
+    void testSuccessors() {
+        for (SimulatedSession session : List.copyOf(sessions)) {
+            if (session.isOpen() && !session.member.drive.works() && isUp()) {
+                session.fail();
+                step(new Event.RemoteFailed(Optional.of(session.id), "the member's disk fails too"));
+            }
+        }
+    }
+
+    @Override
+    void disconnected(Host peer) {
+        sessions.stream().filter(it -> it.member.equals(peer)).forEach(SimulatedSession::connectionBroke);
+    }
+
+    /// Whether the machine passes the requests of clients to the data path.
+    boolean admitsRequests() {
+        return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED;
+    }
+
+    /// Marks a block in the write-intent bitmap.
+    void mark(int block) {
+        marked[block] = true;
+        idleSweeps[block] = 0;
+    }
+
+    /// Sets the bitmap's baseline. A first baseline marks everything.
+    void rebaseBitmap(Optional<Nonce> baseline) {
+        for (int block = 0; block < BLOCKS && lastSynced.isEmpty(); block++) {
+            mark(block);
+        }
+        lastSynced = baseline;
+    }
+
+    /// Clears the marks of the blocks that have been idle for long enough.
+    void sweepMarks() {
+        for (int block = 0; block < BLOCKS; block++) {
+            idleSweeps[block] = isBusy(block) ? 0 : idleSweeps[block] + 1;
+            marked[block] &= idleSweeps[block] < SWEEPS_TO_CLEAR && !world.mutation.clearsEveryMark();
+        }
+    }
+
+    /// Whether a write or a step of a resync holds a block.
+    boolean isBusy(int block) {
+        for (MemberWorkload.Request request : requests) {
+            if (request.block == block) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /// Ends the data path with its sessions and requests.
+    void closePath() {
+        guestOpen = false;
+        List.copyOf(sessions).forEach(SimulatedSession::close);
+        requests.clear();
+        Arrays.fill(idleSweeps, 0);
+    }
+
+    @Override
+    void crash(boolean power, long survivingBlocks) {
+        super.crash(power, survivingBlocks);
+        sizeChecks.clear();
+        closePath();
+    }
+
+    /// Replaces the disk of a host that is down by one with other data.
+    ///
+    /// @param withStateFile whether the state file and the bitmap are lost too
+    void replaceDisk(boolean withStateFile) {
+        world.trace(() -> "the disk of %s is replaced%s".formatted(name, withStateFile ? " with its state file" : ""));
+        for (int block = 0; block < BLOCKS; block++) {
+            put(block, -world.value());
+        }
+        flush();
+        drive.become(SimulatedDrive.Condition.WORKING);
+        diskReplaced = !withStateFile;
+        if (withStateFile) {
+            stored = Optional.empty();
+            storedOwner = Optional.empty();
+            enrolment = Optional.empty();
+            lastSynced = Optional.empty();
+        }
+    }
+
+    /// Takes a snapshot of the host's persistent state, and returns what restores it while the host is down.
+    Runnable snapshot() {
+        int[] blocks = synced.clone();
+        boolean[] marks = marked.clone();
+        Optional<DurableRecord> record = stored;
+        Optional<Enrolment> enrolled = enrolment;
+        Optional<Nonce> baseline = lastSynced;
+        return () -> {
+            System.arraycopy(blocks, 0, disk, 0, BLOCKS);
+            System.arraycopy(marks, 0, marked, 0, BLOCKS);
+            flush();
+            stored = record;
+            enrolment = enrolled;
+            lastSynced = baseline;
+        };
+    }
+
+    /// Whether the disk is a complete copy of the volume, as of some time.
+    boolean hasCopy() {
+        return !diskReplaced
+                && stored.filter(it -> it.standing() != Standing.INCONSISTENT).isPresent();
+    }
+}

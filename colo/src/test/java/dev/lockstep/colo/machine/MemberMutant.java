@@ -1,0 +1,84 @@
+package dev.lockstep.colo.machine;
+
+import dev.lockstep.colo.machine.MemberState.Stage;
+import java.util.BitSet;
+import java.util.Optional;
+import java.util.stream.Collectors;
+
+/// Faulty variants of a member, each with the rule that it violates. The simulation must detect all of them.
+enum MemberMutant implements Mutation {
+    SKIPS_THE_RECONCILIATION_OF_SURVIVORS(MemberInvariants.EQUAL) {
+        @Override
+        public Step after(ReplicaState before, Step step) {
+            if (before.role() == Role.SECONDARY && step.node().role() == Role.PRIMARY) {
+                step.node().members.values().forEach(member -> member.equalAtSwitchover = true);
+            }
+            return step;
+        }
+    },
+    PROMOTES_A_MEMBER_OUTSIDE_THE_SET(MemberInvariants.KEEPS_FLUSHED) {
+        @Override
+        public boolean comparesRecord(ReplicaState node) {
+            return node.role() == Role.PRIMARY;
+        }
+    },
+    ADDS_A_MEMBER_BEFORE_IT_HAS_EVERY_WRITE(MemberInvariants.ADDED_IS_COMPLETE) {
+        @Override
+        public Step after(ReplicaState before, Step step) {
+            for (MemberState member : step.node().members.values()) {
+                if (member.stage == Stage.COPYING
+                        && !step.node().membership().orElseThrow().inSync().contains(member.name)) {
+                    member.required = true;
+                    member.stage = Stage.EQUAL;
+                }
+            }
+            return step;
+        }
+    },
+    ACKNOWLEDGES_BEFORE_A_REMOVAL_IS_RECORDED(MemberInvariants.SET_HAS_WRITES) {
+        @Override
+        public Acknowledgement rule(ReplicaState node) {
+            return node.hasMembers() && node.recording.proposal.isPresent()
+                    ? new Acknowledgement(
+                            false,
+                            node.sessions().keySet().stream()
+                                    .filter(node::isInSync)
+                                    .collect(Collectors.toSet()))
+                    : Acknowledgement.of(node);
+        }
+    },
+    IGNORES_THE_MINIMUM(MemberInvariants.MINIMUM) {
+        @Override
+        public Step after(ReplicaState before, Step step) {
+            step.node().recording.overridden = step.node().role() == Role.PRIMARY;
+            return step;
+        }
+    },
+    READS_WITHOUT_A_LEASE(MemberInvariants.ONE_SERVES) {
+        @Override
+        public boolean mayRead(ReplicaState node, long nanos) {
+            return true;
+        }
+    },
+    IGNORES_THE_MARKS_OF_A_MEMBER(MemberInvariants.EQUAL) {
+        @Override
+        public Event before(ReplicaState node, Event event) {
+            return event instanceof Event.Replied(long call, Message.Joined(Nonce session, Optional<Diverged> marks))
+                    ? new Event.Replied(
+                            call, new Message.Joined(session, marks.map(_ -> new Diverged(session, new BitSet()))))
+                    : event;
+        }
+    },
+    CLEARS_EVERY_MARK_AT_A_SWEEP(MemberInvariants.EQUAL) {
+        @Override
+        public boolean clearsEveryMark() {
+            return true;
+        }
+    };
+
+    final String rule;
+
+    MemberMutant(String rule) {
+        this.rule = rule;
+    }
+}

@@ -1,0 +1,256 @@
+package dev.lockstep.colo.machine;
+
+import dev.lockstep.colo.machine.SimulatedDrive.Condition;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+
+/// Chooses the moves of a history with members: requests, commands, faults, deliveries and clock ticks.
+///
+/// Each history has only some kinds of faults and commands, so that a rare combination of those is not hidden by the
+/// rest.
+final class MemberScheduler {
+    private enum Disturbance {
+        CRASH,
+        CRASH_OF_ALL,
+        PAUSE,
+        LINK,
+        ISOLATION,
+        ARBITER_OUTAGE,
+        ARBITER_DATA_LOSS,
+        DISK_ERROR,
+        DRIVE,
+        DISK_REPLACEMENT,
+        FAILED_ACTION,
+        MEMBERSHIP,
+        MINIMUM,
+        SWITCHOVER,
+        STOP,
+        RESIZE,
+        FAILOVER,
+        OWNERSHIP
+    }
+
+    private static final List<Integer> MILLIS = List.of(50, 200, 200, 200, 300, 400, 700, 1500);
+
+    private final MemberWorld world;
+    private final FaultInjector faults;
+    private final List<Disturbance> disturbances = new ArrayList<>();
+
+    /// The disturbances in 1000 moves.
+    private final int intensity;
+
+    /// How many blocks the clients write to. The others lose their marks.
+    private final int hotBlocks;
+
+    MemberScheduler(MemberWorld world) {
+        this.world = world;
+        faults = new FaultInjector(world);
+        for (Disturbance disturbance : Disturbance.values()) {
+            if (disturbance == Disturbance.CRASH || world.chance(40)) {
+                disturbances.add(disturbance);
+            }
+        }
+        intensity = world.any(List.of(10, 20, 40));
+        hotBlocks = 1 + world.random.nextInt(Host.BLOCKS);
+    }
+
+    /// Runs a volume that is in sync through random moves, and then until it is in sync again.
+    void run(int moves) {
+        world.clearMarks();
+        world.faultFree = false;
+        for (int move = 0; move < moves; move++) {
+            move();
+            world.invariants.check();
+        }
+        if (world.chance(50) && isConverted()) {
+            world.recoverWithout(world.chance(50) ? anyPrimary() : world.any(world.hosts));
+        }
+        world.recover();
+    }
+
+    private void move() {
+        int roll = world.random.nextInt(1000);
+        MemberHost host = world.any(world.hosts);
+        if (roll < 250) {
+            world.network.deliver();
+        } else if (roll < 480) {
+            finishAction();
+        } else if (roll < 600) {
+            world.workload.advance(anyPrimary());
+        } else if (roll < 700) {
+            world.workload.transfer();
+        } else if (roll < 750) {
+            world.workload.write(anyPrimary(), world.random.nextInt(world.chance(90) ? hotBlocks : Host.BLOCKS));
+        } else if (roll < 765) {
+            world.workload.flush(anyPrimary());
+        } else if (roll < 785) {
+            world.workload.read(anyPrimary(), world.random.nextInt(Host.BLOCKS));
+        } else if (roll < 800) {
+            world.settle();
+        } else if (roll < 850) {
+            world.passTime(world.any(MILLIS));
+        } else if (roll < 855) {
+            world.passTime(Timing.SWEEP_NANOS / World.MILLI);
+        } else if (roll < 880) {
+            runWithoutCrashes();
+        } else if (roll < 940) {
+            repair(host);
+        } else if (roll < 945 && !isConverted()) {
+            world.command(anyPrimary(), new Order.AddMember(world.hosts.getLast().member));
+        } else if (roll >= 1000 - intensity) {
+            disturb(world.chance(40) ? anyPrimary() : host);
+        }
+    }
+
+    /// Most of the protocol is reached only between the faults.
+    private void runWithoutCrashes() {
+        world.faultFree = true;
+        for (int tick = world.random.nextInt(5); tick > 0; tick--) {
+            world.passTime(MemberWorld.TICK_MILLIS);
+            world.settle();
+        }
+        world.faultFree = false;
+    }
+
+    private void finishAction() {
+        List<MemberHost> busy =
+                world.hosts.stream().filter(host -> !host.pending.isEmpty()).toList();
+        if (!busy.isEmpty()) {
+            world.runtime.finishOne(world.any(busy));
+        }
+    }
+
+    /// Returns a host that is a primary, if there is one.
+    private MemberHost anyPrimary() {
+        List<MemberHost> primaries =
+                world.hosts.stream().filter(host -> host.is(Role.PRIMARY)).toList();
+        return world.any(primaries.isEmpty() ? world.hosts : primaries);
+    }
+
+    private void repair(MemberHost host) {
+        host.keptDown = false;
+        world.supervise(host);
+        if (world.chance(50)) {
+            host.paused = false;
+            host.drive.become(Condition.WORKING);
+            world.arbiter.unreachableFrom.remove(host);
+        }
+        for (Network.Link link : world.network.links) {
+            link.up |= world.chance(10);
+        }
+    }
+
+    /// Whether the first two hosts have stored a membership record. A pair needs an operator after some faults.
+    private boolean isConverted() {
+        boolean converted = world.hosts.stream()
+                .limit(2)
+                .allMatch(host -> host.configuration.self().isPresent()
+                        || host.enrolment.flatMap(Enrolment::membership).isPresent());
+        if (converted && world.hosts.getFirst().configuration.self().isEmpty()) {
+            world.reach(MemberProbe.PAIR_CONVERTED);
+        }
+        return converted;
+    }
+
+    private void disturb(MemberHost host) {
+        Disturbance disturbance = world.any(disturbances);
+        switch (disturbance) {
+            case CRASH -> crash(host);
+            case CRASH_OF_ALL ->
+                world.hosts.stream().filter(_ -> world.chance(80)).forEach(this::crash);
+            case PAUSE -> {
+                world.trace(() -> host.name + " is paused");
+                host.paused = host.isUp();
+            }
+            case LINK -> faults.toggleLink(world.any(world.network.links));
+            case ISOLATION -> faults.isolate(host);
+            case ARBITER_OUTAGE -> {
+                world.arbiter.unreachableFrom.addAll(world.chance(50) ? world.hosts : List.of(host));
+                world.trace(() -> "the arbiter is unreachable from " + world.arbiter.unreachableFrom);
+            }
+            case SWITCHOVER -> world.command(anyPrimary(), new Order.Switchover(anyNameOrNone()));
+            case STOP ->
+                world.command(host, new Order.Quit(world.nanos() + world.random.nextLong(5_000 * World.MILLI)));
+            case RESIZE -> {
+                MemberHost primary = anyPrimary();
+                world.command(primary, new Order.Resize("", primary.size + 1, world.chance(70)));
+            }
+            case OWNERSHIP -> world.command(anyPrimary(), new Order.Acquire(world.nonce(), 0));
+            default -> {
+                if (isConverted()) {
+                    disturbMembers(disturbance, host);
+                }
+            }
+        }
+    }
+
+    private Optional<String> anyNameOrNone() {
+        return Optional.of(world.any(world.hosts).name).filter(_ -> world.chance(70));
+    }
+
+    private void crash(MemberHost host) {
+        if (world.chance(30)) {
+            faults.isolate(host);
+        }
+        faults.crash(host);
+    }
+
+    private void disturbMembers(Disturbance disturbance, MemberHost host) {
+        switch (disturbance) {
+            case ARBITER_DATA_LOSS -> {
+                if (!world.invariants.minimumOverridden) {
+                    world.arbiter.loseData();
+                }
+            }
+            case DISK_ERROR -> {
+                if (host.runs()) {
+                    faults.failDisk(host);
+                }
+            }
+            case DRIVE -> faults.breakDrive(host);
+            case DISK_REPLACEMENT -> replaceDisk(host);
+            case FAILED_ACTION -> {
+                if (host.runs()) {
+                    faults.failOperation(host);
+                }
+            }
+            case MEMBERSHIP ->
+                world.command(
+                        anyPrimary(),
+                        world.members().contains(host) && world.chance(60)
+                                ? new Order.RemoveMember(host.name, world.chance(30))
+                                : new Order.AddMember(world.any(world.hosts).member));
+            case MINIMUM -> changeMinimum();
+            case FAILOVER -> {
+                if (host.stored.isPresent()) {
+                    world.command(host, new Order.Failover(FailoverTo.LATEST, false));
+                }
+            }
+            default -> throw new IllegalArgumentException(disturbance.name());
+        }
+    }
+
+    /// The state file is lost too only while another member has one, and the arbiter has lost nothing.
+    private void replaceDisk(MemberHost host) {
+        faults.crash(host);
+        boolean withStateFile = world.chance(50)
+                && !disturbances.contains(Disturbance.ARBITER_DATA_LOSS)
+                && world.members().stream().anyMatch(it -> !it.equals(host) && it.enrolment.isPresent());
+        host.replaceDisk(withStateFile);
+        if (withStateFile) {
+            world.configureAsMember(host);
+        }
+    }
+
+    /// An operator who lets a primary continue below the minimum confirms that the other members are gone. The arbiter
+    /// makes that harmless, unless it has lost its data.
+    private void changeMinimum() {
+        if (world.chance(20) && !disturbances.contains(Disturbance.ARBITER_DATA_LOSS)) {
+            world.invariants.minimumOverridden = true;
+            world.command(anyPrimary(), new Order.GoAlone());
+        } else {
+            world.command(anyPrimary(), new Order.SetMinReplicas(world.random.nextInt(Membership.ALL, 4)));
+        }
+    }
+}

@@ -1,0 +1,213 @@
+package dev.lockstep.colo.machine;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.function.Consumer;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
+
+/// Simulates volumes of two, three and five members under random faults. [MemberInvariants] has the safety rules.
+///
+/// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history of a test and prints it.
+class MemberSimulationTest {
+    private static final int MOVES = 1_000;
+    private static final long SEED = Seeds.get();
+    private static final int PAIR_HISTORIES = Rounds.of("lockstep.histories", 100_000);
+    private static final int HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 100);
+
+    /// The number of histories for each kind of single fault.
+    private static final int FAULT_HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 3_000);
+
+    /// A mutant must be detected within this many histories.
+    private static final int MUTANT_HISTORIES = 2_000;
+
+    /// The block that clients do not write to around a single fault.
+    private static final int IDLE_BLOCK = Host.BLOCKS - 1;
+
+    @Test
+    void members_keep_every_safety_rule_and_converge_once_faults_end() {
+        Set<MemberProbe> missed = EnumSet.allOf(MemberProbe.class);
+        forEachHistory(HISTORIES, world -> {
+            runHistory(world);
+            missed.removeAll(world.reached);
+        });
+        assertTrue(PAIR_HISTORIES < 100_000 || missed.isEmpty(), "never reached: " + missed);
+    }
+
+    private static void runHistory(MemberWorld world) {
+        int members = world.any(List.of(0, 2, 3, 3, 3, 5));
+        if (members == 0) {
+            world.foundPair();
+        } else {
+            world.found(members, world.chance(25) ? 1 : 0);
+        }
+        new MemberScheduler(world).run(MOVES);
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void the_volume_serves_after_one_fault_and_compares_only_marked_regions(MemberFault fault) {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            begin(world, world.chance(70) ? 3 : 5, 0);
+            MemberHost victim = survive(world, fault);
+            world.recover();
+            world.invariants.compared.forEach((member, blocks) -> assertFalse(
+                    blocks.get(IDLE_BLOCK) && !(fault.losesBitmap() && member.equals(victim.name)),
+                    "a block without a mark is compared"));
+        });
+    }
+
+    @ParameterizedTest
+    @EnumSource(names = {"KILL", "STOP", "POWER_CUT", "ISOLATION", "PAUSE", "FULL_DISK", "HUNG_DISK"})
+    void with_a_minimum_of_one_the_volume_serves_after_a_second_fault(MemberFault second) {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            begin(world, 3, 1);
+            survive(world, world.any(List.of(MemberFault.KILL, MemberFault.STOP, MemberFault.POWER_CUT)));
+            survive(world, second);
+            world.recover();
+            world.invariants.compared.forEach(
+                    (_, blocks) -> assertFalse(blocks.get(IDLE_BLOCK), "a block without a mark is compared"));
+        });
+    }
+
+    @Test
+    void the_volume_serves_while_two_members_cannot_reach_each_other() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            begin(world, 3, world.chance(50) ? 1 : 0);
+            int term = world.primary().orElseThrow().term;
+            world.network.link(world.host(world.chance(70) ? "A" : "B"), world.host("C")).up = false;
+            world.awaitWrite(0, MemberFault.PARTITION.outageMillis(), "the volume serves again");
+            serveContinuously(world);
+            assertEquals(term, world.primary().orElseThrow().term, "the primary keeps its role");
+            world.recover();
+        });
+    }
+
+    @Test
+    void a_member_that_is_restored_from_a_snapshot_gets_the_writes_whose_marks_are_cleared() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            begin(world, 3, 0);
+            MemberHost victim = world.any(world.members());
+            Runnable restore = victim.snapshot();
+            world.awaitWrite(IDLE_BLOCK, 0, "the volume serves");
+            for (int sweep = world.random.nextInt(6); sweep > 0; sweep--) {
+                world.sweep();
+            }
+            world.crash(victim, /* power= */ true);
+            restore.run();
+            world.recover();
+        });
+    }
+
+    @Test
+    void a_healthy_volume_serves_without_the_arbiter() {
+        forEachHistory(1, world -> {
+            begin(world, 3, 0);
+            world.arbiter.unreachableFrom.addAll(world.hosts);
+            serveContinuously(world);
+        });
+    }
+
+    @Test
+    void a_pair_gains_a_member_and_a_replica_moves_without_a_pause_or_a_resync_of_the_others() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            world.foundPair();
+            world.invariants.compared.clear();
+            world.host("C").keptDown = false;
+            for (Order order : List.of(
+                    new Order.AddMember(world.host("C").member),
+                    new Order.Switchover(Optional.of("C")),
+                    new Order.RemoveMember("A", false))) {
+                world.command(world.primary().orElseThrow(), order);
+                world.settle();
+                serveContinuously(world);
+                assertTrue(world.isInSync(), order + " leaves the members in sync");
+            }
+            assertEquals(List.of(world.host("B"), world.host("C")), world.members());
+            assertEquals(Set.of("C"), world.invariants.compared.keySet());
+        });
+    }
+
+    /// Requires for six seconds that every write is acknowledged at once.
+    private static void serveContinuously(MemberWorld world) {
+        for (int tick = 0; tick < 30; tick++) {
+            world.tick();
+            world.awaitWrite(0, 0, "the volume continues to serve");
+        }
+    }
+
+    private static void begin(MemberWorld world, int members, int minReplicas) {
+        world.found(members, minReplicas);
+        world.clearMarks();
+        world.invariants.compared.clear();
+        world.invariants.keepsEveryWrite = true;
+    }
+
+    /// Injects a fault into a member while writes are in flight, awaits the next write, and returns the member.
+    private static MemberHost survive(MemberWorld world, MemberFault fault) {
+        MemberHost primary = world.primary().orElseThrow();
+        for (int move = world.random.nextInt(12); move > 0; move--) {
+            world.workload.write(primary, world.random.nextInt(IDLE_BLOCK));
+            world.workload.advance(primary);
+            world.workload.transfer();
+        }
+        MemberHost victim = world.chance(60)
+                ? primary
+                : world.any(world.members().stream().filter(Host::isUp).toList());
+        fault.inject(world, victim);
+        world.workload.flush(primary);
+        world.settle();
+        world.awaitWrite(0, fault.outageMillis(), "the volume serves again in time");
+        return victim;
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void a_mutant_is_detected(MemberMutant mutant) {
+        Map<String, Long> violated = new TreeMap<>();
+        for (long seed = SEED; seed < SEED + MUTANT_HISTORIES && !violated.containsKey(mutant.rule); seed++) {
+            try {
+                runHistory(new MemberWorld(seed, mutant, null));
+            } catch (Violation violation) {
+                violated.putIfAbsent(String.valueOf(violation.getMessage()), seed);
+            }
+        }
+        System.out.printf("%s: %s%n", mutant, violated);
+        assertTrue(violated.containsKey(mutant.rule), "violated only: " + violated);
+    }
+
+    /// Runs histories, and fails with the first seed and the count of each kind of failure.
+    private static void forEachHistory(int histories, Consumer<MemberWorld> history) {
+        Map<String, List<Long>> failures = new TreeMap<>();
+        for (long seed = SEED; seed < SEED + histories; seed++) {
+            try {
+                history.accept(new MemberWorld(seed, Mutation.NONE, PAIR_HISTORIES == 1 ? System.out::println : null));
+            } catch (RuntimeException | AssertionError failure) {
+                String cause = failure instanceof Violation || failure instanceof AssertionError
+                        ? String.valueOf(failure.getMessage())
+                        : failure + " at "
+                                + Arrays.stream(failure.getStackTrace())
+                                        .filter(it -> it.getClassName().startsWith("dev."))
+                                        .limit(2)
+                                        .toList();
+                failures.computeIfAbsent(cause, _ -> new ArrayList<>()).add(seed);
+            }
+        }
+        failures.forEach((cause, seeds) -> System.out.printf(
+                "FAILED %d times: %s; seeds %s%n", seeds.size(), cause, seeds.subList(0, Math.min(6, seeds.size()))));
+        assertEquals(Map.of(), failures, "the seeds for -Dlockstep.histories=1 -Dlockstep.seed=N");
+    }
+}

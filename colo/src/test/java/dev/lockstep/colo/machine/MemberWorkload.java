@@ -1,0 +1,256 @@
+package dev.lockstep.colo.machine;
+
+import java.util.ArrayList;
+import java.util.BitSet;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+
+/// Simulates the data path of a primary with members: reads, writes, flushes and resyncs, one stage at a time.
+final class MemberWorkload {
+    /// The block of a flush.
+    static final int FLUSH = -1;
+
+    /// The progress of a request on one member.
+    enum Outcome {
+        PENDING,
+        DONE,
+        FAILED
+    }
+
+    /// A client's write or flush, or a step of a resync, from its issue to its acknowledgement.
+    static final class Request {
+        final int block;
+        final int value;
+
+        /// When a client issued the request, in the order of [World#id]; 0 for a step of a resync.
+        final long issued;
+
+        final Map<SimulatedSession, Outcome> remote = new HashMap<>();
+        boolean local;
+
+        Request(int block, int value, long issued) {
+            this.block = block;
+            this.value = value;
+            this.issued = issued;
+            local = isResync();
+        }
+
+        boolean isResync() {
+            return issued == 0;
+        }
+
+        /// Whether a disk has yet to complete or fail the request. A held request is not in flight.
+        boolean isInFlight() {
+            return !local || remote.containsValue(Outcome.PENDING);
+        }
+    }
+
+    /// A request in transit to a member. It may be applied at any time until its session is fenced.
+    private record Transfer(SimulatedSession session, Request request) {}
+
+    private final MemberWorld world;
+    private final List<Transfer> transfers = new ArrayList<>();
+
+    MemberWorkload(MemberWorld world) {
+        this.world = world;
+    }
+
+    void read(MemberHost host, int block) {
+        if (host.admitsRequests()
+                && !host.isBusy(block)
+                && !host.drive.hangs()
+                && world.mutation.mayRead(host.up(), world.nanos())) {
+            world.trace(() -> "%s reads %d from %d".formatted(host.name, host.disk[block], block));
+            world.invariants.read(host);
+        }
+    }
+
+    void write(MemberHost host, int block) {
+        if (host.admitsRequests() && !host.isBusy(block) && !isClosed(host)) {
+            host.mark(block);
+            int value = world.value();
+            world.invariants.overwrites(value, host.disk[block]);
+            issue(host, new Request(block, value, world.id()));
+        }
+    }
+
+    void flush(MemberHost host) {
+        if (host.admitsRequests() && !host.isBusy(FLUSH) && host.up().isLossRecorded()) {
+            issue(host, new Request(FLUSH, 0, world.id()));
+        }
+    }
+
+    /// The node of a pair takes no writes after the clean end of its session.
+    private static boolean isClosed(MemberHost host) {
+        return !host.up().hasMembers() && !host.up().record().orElseThrow().open();
+    }
+
+    private void issue(MemberHost host, Request request) {
+        world.trace(() -> "%s issues %s".formatted(host.name, describe(request)));
+        host.requests.add(request);
+        for (SimulatedSession session : host.sessions) {
+            if (session.isOpen()) {
+                send(session, request);
+            }
+        }
+    }
+
+    private static String describe(Request request) {
+        return request.block == FLUSH ? "a flush" : "the write of %d to %d".formatted(request.value, request.block);
+    }
+
+    private void send(SimulatedSession session, Request request) {
+        request.remote.put(session, Outcome.PENDING);
+        transfers.add(new Transfer(session, request));
+    }
+
+    /// Takes one random step of a request or a resync of a primary.
+    void advance(MemberHost host) {
+        if (host.runs() && !host.requests.isEmpty() && world.chance(70)) {
+            advance(host, world.any(host.requests));
+        } else if (host.runs() && !host.sessions.isEmpty()) {
+            resync(world.any(host.sessions));
+        }
+    }
+
+    /// Delivers one random request to a member.
+    void transfer() {
+        if (!transfers.isEmpty()) {
+            deliver(world.any(transfers));
+        }
+    }
+
+    /// Takes every step that is possible now, and returns whether there was one.
+    boolean advanceAll() {
+        boolean advanced = false;
+        for (Transfer transfer : List.copyOf(transfers)) {
+            advanced |= deliver(transfer);
+        }
+        for (MemberHost host : world.hosts) {
+            for (int index = 0; index < host.requests.size() && host.runs(); index++) {
+                advanced |= advance(host, host.requests.get(index));
+            }
+            for (int index = 0; index < host.sessions.size() && host.runs(); index++) {
+                advanced |= resync(host.sessions.get(index));
+            }
+        }
+        return advanced;
+    }
+
+    private boolean advance(MemberHost host, Request request) {
+        if (!request.local) {
+            return applyLocally(host, request);
+        }
+        Acknowledgement rule = world.mutation.rule(host.up());
+        if (request.isInFlight() || request.isResync() || rule.holds()) {
+            return false;
+        }
+        int completed = 0;
+        for (SimulatedSession session : host.sessions) {
+            if (!rule.sessions().contains(session.id)) {
+                continue;
+            }
+            if (session.isOpen() && !request.remote.containsKey(session)) {
+                world.reach(MemberProbe.HELD_REQUEST_SENT_TO_A_NEW_SESSION);
+                send(session, request);
+                return true;
+            }
+            completed += request.remote.get(session) == Outcome.DONE ? 1 : 0;
+        }
+        if (completed < rule.sessions().size()) {
+            return false;
+        }
+        world.trace(() -> "%s acknowledges %s".formatted(host.name, describe(request)));
+        host.requests.remove(request);
+        world.invariants.acknowledged(host, request);
+        return true;
+    }
+
+    /// A request that the local disk fails ends with an error.
+    private boolean applyLocally(MemberHost host, Request request) {
+        if (host.drive.hangs()) {
+            return false;
+        }
+        request.local = request.block == FLUSH ? host.drive.flush() : host.drive.acceptsWrite();
+        if (request.block == FLUSH && !request.local) {
+            host.requests.remove(request);
+        } else if (request.block != FLUSH && request.local) {
+            host.put(request.block, request.value);
+        }
+        return request.local;
+    }
+
+    private boolean deliver(Transfer transfer) {
+        SimulatedSession session = transfer.session();
+        Request request = transfer.request();
+        MemberHost member = session.member;
+        if (session.stalls()) {
+            return false;
+        }
+        transfers.remove(transfer);
+        if (!session.isAdmitted() || !(request.block == FLUSH ? member.drive.flush() : member.drive.acceptsWrite())) {
+            session.failAndReport("the member rejected a request");
+            return true;
+        }
+        world.trace(() -> "%s completes %s".formatted(member.name, describe(request)));
+        if (request.block != FLUSH) {
+            if (member.up().hasMembers()) {
+                member.mark(request.block);
+            }
+            member.put(request.block, request.value);
+        }
+        request.remote.replace(session, Outcome.PENDING, Outcome.DONE);
+        if (request.isResync()) {
+            session.primary.requests.remove(request);
+        }
+        return true;
+    }
+
+    /// Begins a resync of the blocks that either bitmap marks, or of all if one is missing.
+    void startResync(SimulatedSession session, Optional<BitSet> peerRegions) {
+        BitSet blocks = session.primary.markedRegions();
+        if (peerRegions.isEmpty() || session.primary.lastSynced.isEmpty()) {
+            blocks.set(0, Host.BLOCKS);
+        } else {
+            blocks.or(peerRegions.get());
+        }
+        if (blocks.cardinality() < Host.BLOCKS) {
+            world.reach(MemberProbe.PARTIAL_RESYNC);
+        }
+        world.invariants.compares(session.member, blocks);
+        session.uncopied = session.isOpen() ? blocks : null;
+    }
+
+    /// Compares one block and sends it if it differs. It waits for writes in flight, and passes held ones.
+    private boolean resync(SimulatedSession session) {
+        MemberHost host = session.primary;
+        BitSet uncopied = session.uncopied;
+        if (uncopied == null || session.stalls() || host.drive.hangs()) {
+            return false;
+        }
+        int block = uncopied.nextSetBit(0);
+        for (Request request : host.requests) {
+            if (request.isResync()
+                    ? request.remote.containsKey(session)
+                    : block >= 0 && request.block == block && request.isInFlight()) {
+                return false;
+            }
+        }
+        if (!session.isAdmitted()) {
+            session.failAndReport("the member rejected a request");
+        } else if (block < 0) {
+            session.uncopied = null;
+            world.post(host, new Event.Copied(session.id));
+        } else {
+            uncopied.clear(block);
+            if (host.disk[block] != session.member.disk[block]) {
+                Request copy = new Request(block, host.disk[block], 0);
+                host.requests.add(copy);
+                send(session, copy);
+            }
+        }
+        return true;
+    }
+}

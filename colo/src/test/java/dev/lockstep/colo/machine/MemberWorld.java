@@ -1,0 +1,310 @@
+package dev.lockstep.colo.machine;
+
+import static dev.lockstep.colo.machine.Invariants.require;
+
+import java.util.Arrays;
+import java.util.Comparator;
+import java.util.EnumMap;
+import java.util.EnumSet;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+import java.util.function.BooleanSupplier;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+
+/// The simulation of a volume with members. It has one more host than members, which an operator may add.
+///
+/// A service manager restarts the processes. Messages are delivered in any order.
+final class MemberWorld extends World<MemberHost> {
+    static final long TICK_MILLIS = Timing.TICK_NANOS / MILLI;
+
+    /// How long the volume may take to recover when the faults have ended.
+    private static final long RECOVERY_MILLIS = 40_000;
+
+    /// The most steps that may follow each other without time passing.
+    private static final int STEPS_MAX = 2_000;
+
+    private static final int SWEEPS_MAX = 8;
+
+    final MemberRuntime runtime = new MemberRuntime(this);
+    final MemberWorkload workload = new MemberWorkload(this);
+    final MemberInvariants invariants = new MemberInvariants(this);
+    final Set<MemberProbe> reached = EnumSet.noneOf(MemberProbe.class);
+
+    MemberWorld(long seed, Mutation mutation, @Nullable Consumer<String> trace) {
+        super(seed, mutation, new EnumMap<>(Probe.class), trace);
+        network.ordered = false;
+        network.dropsSilently = true;
+        faultFree = true;
+    }
+
+    void reach(MemberProbe probe) {
+        reached.add(probe);
+    }
+
+    MemberHost host(String name) {
+        return hosts.get(name.charAt(0) - 'A');
+    }
+
+    private void addHosts(int count) {
+        for (int index = 0; index < count; index++) {
+            hosts.add(new MemberHost(this, Character.toString('A' + index)));
+        }
+        hosts.forEach(this::configureAsMember);
+    }
+
+    /// Configures a host with its name and with every host as a member. The record overrides that list.
+    void configureAsMember(MemberHost host) {
+        configure(host, hosts, 0);
+    }
+
+    private static void configure(MemberHost host, List<MemberHost> members, int minReplicas) {
+        host.configuration = new MemberSettings(
+                Optional.of(host.name), members.stream().map(it -> it.member).toList(), minReplicas);
+    }
+
+    /// Founds a volume on host A, and runs it until all members are in sync.
+    void found(int members, int minReplicas) {
+        addHosts(members + 1);
+        List<MemberHost> founders = hosts.subList(0, members);
+        founders.forEach(host -> configure(host, founders, minReplicas));
+        begin();
+    }
+
+    /// Starts a pair on the hosts A and B, and runs it until it is in sync.
+    void foundPair() {
+        addHosts(3);
+        host("A").configuration = new MemberSettings(Optional.empty(), List.of(host("B").member), 0);
+        host("B").configuration = new MemberSettings(Optional.empty(), List.of(host("A").member), 0);
+        begin();
+    }
+
+    private void begin() {
+        hosts.getLast().keptDown = true;
+        tick();
+        command(hosts.getFirst(), new Order.Failover(FailoverTo.LATEST, false));
+        runUntil(this::isInSync, RECOVERY_MILLIS, "a new volume gets in sync");
+    }
+
+    void command(MemberHost host, Order order) {
+        if (host.runs()) {
+            long request = id();
+            host.orders.put(request, order);
+            host.step(new Event.OperatorCommand(request, order));
+        }
+    }
+
+    /// Returns the primary that was promoted last.
+    Optional<MemberHost> primary() {
+        return hosts.stream().filter(host -> host.is(Role.PRIMARY)).max(Comparator.comparingInt(host -> host.term));
+    }
+
+    /// Advances the clock, and runs the timers of every process.
+    void passTime(long millis) {
+        advanceClock(millis);
+        trace(() -> "--- %d ms".formatted(nanos() / MILLI));
+        for (MemberHost host : hosts) {
+            for (int index = 0; index < host.sessions.size() && host.runs(); index++) {
+                SimulatedSession session = host.sessions.get(index);
+                if (host.up().sessions().containsKey(session.id)) {
+                    session.tick();
+                } else {
+                    session.close();
+                }
+            }
+        }
+        for (int index = 0, first = random.nextInt(hosts.size()); index < hosts.size(); index++) {
+            runTimers(hosts.get((first + index) % hosts.size()));
+        }
+        network.links.forEach(link -> link.checkTimeout(TestSettings.IO_TIMEOUT_NANOS));
+    }
+
+    private void runTimers(MemberHost host) {
+        if (!host.runs()) {
+            return;
+        }
+        if (chance(20)) {
+            arbiter.read(host);
+        }
+        if (host.is(Role.PRIMARY)
+                && host.up().hasMembers()
+                && chance(20)
+                && !host.markedRegions().isEmpty()) {
+            post(host, new Event.Marked());
+        }
+        host.drive.checkTimeout();
+        host.step(new Event.Clock());
+    }
+
+    /// Starts a process that is down, and stops one that cannot continue without a restart.
+    void supervise(MemberHost host) {
+        if (!host.isUp() && !host.keptDown && !host.drive.hangs()) {
+            runtime.start(host);
+        } else if (host.runs() && (host.up().state() == State.FAILED || host.drive.needsRestart())) {
+            crash(host, false);
+        }
+    }
+
+    /// Takes every step that is possible without time passing.
+    void settle() {
+        boolean advanced = true;
+        for (int step = 0; advanced; step++) {
+            require(step < STEPS_MAX, "no exchange repeats without a pause");
+            advanced = network.deliverOldest();
+            for (MemberHost host : hosts) {
+                advanced |= runtime.finishOldest(host);
+            }
+            advanced |= workload.advanceAll();
+            invariants.check();
+        }
+    }
+
+    /// Runs for one heartbeat interval, in which the disks and the network are fast.
+    void tick() {
+        hosts.forEach(this::supervise);
+        passTime(TICK_MILLIS);
+        settle();
+    }
+
+    void runUntil(BooleanSupplier condition, long millis, String rule) {
+        for (long passed = 0; !condition.getAsBoolean(); passed += TICK_MILLIS) {
+            require(passed + TICK_MILLIS <= millis, rule);
+            tick();
+        }
+    }
+
+    /// Runs until a new write to a block has been acknowledged.
+    void awaitWrite(int block, long millis, String rule) {
+        long since = id();
+        runUntil(() -> hasWritten(block, since), millis, rule);
+    }
+
+    /// Writes to every primary, and returns whether a write that was issued after a time has been acknowledged.
+    private boolean hasWritten(int block, long since) {
+        hosts.forEach(host -> workload.write(host, block));
+        settle();
+        hosts.forEach(host -> workload.read(host, block));
+        return invariants.lastIssued > since;
+    }
+
+    /// Returns the hosts that the newest record lists, or those of the pair.
+    List<MemberHost> members() {
+        return arbiter.newest()
+                .map(record ->
+                        record.members().stream().map(it -> host(it.name())).toList())
+                .orElse(hosts.subList(0, hosts.size() - 1));
+    }
+
+    /// Whether every member reports that it is in sync, under the record that the arbiter holds.
+    boolean isInSync() {
+        return primary()
+                        .filter(it -> it.up().isIdle() && it.up().membership().equals(arbiter.stored()))
+                        .isPresent()
+                && members().stream().allMatch(it -> it.isUp() && it.up().state() == State.RUNNING);
+    }
+
+    private void endFaults() {
+        faultFree = true;
+        arbiter.unreachableFrom.clear();
+        for (Network.Link link : network.links) {
+            link.up = true;
+            // A call that was dropped would break the connection at some later time.
+            link.checkTimeout(-1);
+        }
+        for (MemberHost host : hosts) {
+            host.paused = false;
+            host.keptDown = false;
+            host.drive.become(SimulatedDrive.Condition.WORKING);
+        }
+    }
+
+    /// Ends all faults except the loss of one host. The volume must serve if the others suffice.
+    void recoverWithout(MemberHost lost) {
+        trace(() -> "the faults end, except the loss of " + lost);
+        endFaults();
+        MemberFault.POWER_CUT.inject(this, lost);
+        for (int round = 0; round < 2; round++) {
+            tick();
+            long since = id();
+            runUntil(
+                    () -> !canServeWithout(lost) || hasWritten(0, since),
+                    RECOVERY_MILLIS,
+                    "the volume serves while enough members are up");
+        }
+    }
+
+    private boolean canServeWithout(MemberHost lost) {
+        return !arbiter.hasLostData
+                && arbiter.stored()
+                        .filter(record -> members().stream()
+                                        .filter(it -> !it.equals(lost))
+                                        .count()
+                                >= record.minimum())
+                        .filter(record -> record.inSync().stream()
+                                .anyMatch(name ->
+                                        !name.equals(lost.name) && host(name).hasCopy()))
+                        .isPresent();
+    }
+
+    /// Ends all faults, and checks that the members converge without an operator, unless every copy is lost.
+    void recover() {
+        trace(() -> "the faults end");
+        endFaults();
+        // A fault that has not been noticed yet takes effect first.
+        for (int round = 0; round < 2; round++) {
+            runUntil(this::isRecovered, RECOVERY_MILLIS, "the members are in sync again once faults end");
+            awaitWrite(0, RECOVERY_MILLIS, "the volume serves again once faults end");
+            hosts.forEach(workload::flush);
+            tick();
+        }
+        clearMarks();
+        MemberHost primary = primary().orElseThrow();
+        for (MemberHost member : members()) {
+            require(Arrays.equals(primary.contents(), member.contents()), "the drives of all members are equal");
+            require(member.size >= primary.size, "every member has been grown");
+        }
+    }
+
+    private boolean isRecovered() {
+        if (primary().isEmpty()) {
+            arbiter.newest().ifPresent(this::forceIfEveryCopyIsLost);
+        }
+        return isInSync() && hosts.stream().allMatch(host -> host.pending.isEmpty());
+    }
+
+    private void forceIfEveryCopyIsLost(Membership record) {
+        if (record.inSync().stream().noneMatch(name -> host(name).hasCopy())) {
+            members().stream()
+                    .filter(it -> it.isUp() && it.up().membership().isPresent())
+                    .findFirst()
+                    .ifPresent(host -> {
+                        invariants.forced = true;
+                        reach(MemberProbe.FORCED_AFTER_THE_LOSS_OF_EVERY_COPY);
+                        command(host, new Order.Failover(FailoverTo.LATEST, true));
+                    });
+        }
+    }
+
+    /// Runs an idle volume from one sweep to the next, until no member has a mark.
+    void clearMarks() {
+        for (int sweep = 0; arbiter.newest().isPresent() && hasMarks(); sweep++) {
+            require(sweep < SWEEPS_MAX, "the marks are cleared while all members are in sync");
+            sweep();
+        }
+    }
+
+    /// Lets the time between two sweeps pass.
+    void sweep() {
+        primary()
+                .filter(it -> it.up().hasMembers() && !it.markedRegions().isEmpty())
+                .ifPresent(it -> post(it, new Event.Marked()));
+        settle();
+        passTime(Timing.SWEEP_NANOS / MILLI);
+        settle();
+    }
+
+    private boolean hasMarks() {
+        return members().stream().anyMatch(host -> !host.markedRegions().isEmpty());
+    }
+}
