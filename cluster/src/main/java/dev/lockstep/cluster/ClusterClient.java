@@ -38,8 +38,17 @@ public final class ClusterClient implements AutoCloseable {
     ///
     /// @param path the image, as an absolute path on that host
     /// @param state its state file; null for the default one
+    /// @param format `raw` or `qcow2`; null to go by the name
     public record PairDisk(
-            String host, String path, @Nullable String state) {}
+            String host,
+            String path,
+            @Nullable String state,
+            @Nullable String format) {
+        /// Describes a disk whose name gives its format.
+        public PairDisk(String host, String path, @Nullable String state) {
+            this(host, path, state, null);
+        }
+    }
 
     /// The result of [#recover].
     ///
@@ -113,12 +122,7 @@ public final class ClusterClient implements AutoCloseable {
     public VolumeStatus adopt(String name, List<PairDisk> disks) throws IOException, InterruptedException {
         ObjectNode arguments = named(name);
         ArrayNode list = arguments.putArray("disks");
-        for (PairDisk disk : disks) {
-            ObjectNode entry = list.addObject().put("host", disk.host()).put("path", disk.path());
-            if (disk.state() != null) {
-                entry.put("state", disk.state());
-            }
-        }
+        disks.forEach(disk -> list.add(RecordJson.tree(disk).removeNulls()));
         return volumeCommand("volume-adopt", arguments);
     }
 

@@ -51,7 +51,7 @@ public record VolumeStatus(
 
     /// One replica.
     ///
-    /// @param state `in-sync`, `syncing`, `out-of-sync`, `failed` or `offline`
+    /// @param state `in-sync`, `syncing`, `out-of-sync`, `waiting` for a primary, `failed` or `offline`
     /// @param leaving whether it is deleted once the other replicas are in sync
     /// @param copiedBytes the progress of its resync
     /// @param totalBytes the extent of its resync; 0 if none is running

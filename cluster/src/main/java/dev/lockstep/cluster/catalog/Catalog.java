@@ -2,6 +2,7 @@ package dev.lockstep.cluster.catalog;
 
 import java.io.IOException;
 import java.util.Collections;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -24,7 +25,7 @@ public final class Catalog {
 
     static final String SETTINGS = "settings";
     static final String HOSTS = "hosts/";
-    static final String VOLUMES = "volumes/";
+    public static final String VOLUMES = "volumes/";
     static final String TOMBSTONES = "deleted/";
     private static final Pattern HEAD_VALUE = Pattern.compile("([0-9]{1,18}) .*");
 
@@ -95,7 +96,7 @@ public final class Catalog {
         records.put(name, parsed);
     }
 
-    /// Returns the number of transactions that have led to this catalog; 0 if there is no cluster.
+    /// Returns a number that increases with each transaction; 0 if there is no cluster.
     public long version() {
         return settings == null ? 0 : versionOf(entries.getOrDefault(HEAD, ""));
     }
@@ -118,6 +119,24 @@ public final class Catalog {
     /// Returns the hosts by name, including removed ones.
     public SortedMap<String, HostRecord> hosts() {
         return Collections.unmodifiableSortedMap(hosts);
+    }
+
+    /// Returns the hosts that have not been removed.
+    public List<HostRecord> presentHosts() {
+        return hosts.values().stream()
+                .filter(host -> host.mode() != HostRecord.Mode.REMOVED)
+                .toList();
+    }
+
+    /// Returns this catalog's record of a volume; empty if the volume has been deleted, even if its name is in use.
+    public Optional<VolumeRecord> current(VolumeRecord volume) {
+        return Optional.ofNullable(volumes.get(volume.name()))
+                .filter(it -> it.id().equals(volume.id()));
+    }
+
+    /// Whether this catalog is empty, or belongs to the same cluster as another.
+    public boolean mayPrecede(Catalog other) {
+        return version() == 0 || clusterId().equals(other.clusterId());
     }
 
     /// Returns the volumes by name.

@@ -10,6 +10,9 @@ import java.util.TreeMap;
 ///
 /// @hidden
 public final class CatalogEdit {
+    /// The most keys in one edit. By default etcd allows 128 operations in a transaction.
+    public static final int KEYS_MAX = 100;
+
     private final Map<String, Optional<String>> changes = new TreeMap<>();
 
     /// Writes a key, which is relative to the catalog, such as `guests/vm1`.

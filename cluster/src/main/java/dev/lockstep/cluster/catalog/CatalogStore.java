@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdMirror;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
@@ -41,8 +42,8 @@ public final class CatalogStore implements AutoCloseable {
         CatalogEdit decide(ClusterView view) throws IOException;
     }
 
-    /// The most keys in one edit. By default etcd allows 128 operations in a transaction.
-    public static final int EDIT_KEYS_MAX = 100;
+    /// A restored catalog skips this many versions, so that it supersedes that of a host which was not asked.
+    private static final long RESTORE_VERSIONS = 1_000_000;
 
     private static final String ROOT = "lockstep/";
     private static final String CATALOG = ROOT + "cluster/catalog/";
@@ -87,15 +88,13 @@ public final class CatalogStore implements AutoCloseable {
 
     private final class Follower implements EtcdMirror.Listener {
         private final Map<String, Presence> online = new HashMap<>();
-        private final Map<String, String> memberships = new HashMap<>();
+        private final Map<String, Membership> memberships = new HashMap<>();
 
         @Override
         public void changed(Map<String, Optional<Etcd.Entry>> changes) {
             CatalogEdit edit = new CatalogEdit();
             changes.forEach((key, entry) -> apply(key, entry.map(Etcd.Entry::value), edit));
-            stored = stored.with(edit);
-            outage = null;
-            publish();
+            publish(stored.with(edit), null);
         }
 
         private void apply(String key, Optional<String> value, CatalogEdit edit) {
@@ -108,7 +107,9 @@ public final class CatalogStore implements AutoCloseable {
                         key.substring(ONLINE.length()),
                         (_, _) -> value.map(CatalogStore::presence).orElse(null));
             } else if (membership.matches()) {
-                memberships.compute(membership.group(1), (_, _) -> value.orElse(null));
+                memberships.compute(
+                        membership.group(1),
+                        (_, _) -> value.flatMap(CatalogStore::membership).orElse(null));
             }
         }
 
@@ -116,16 +117,17 @@ public final class CatalogStore implements AutoCloseable {
         public void unavailable(String reason) {
             String next = "etcd is unavailable (%s)".formatted(reason);
             if (!next.equals(outage)) {
-                outage = next;
-                publish();
+                publish(stored, next);
             }
         }
 
-        private void publish() {
+        private void publish(Catalog nextStored, @Nullable String nextOutage) {
             Catalog known = view.catalog();
-            Catalog catalog = outage == null && follows(stored, known) ? stored : known;
+            Catalog catalog = nextOutage == null && follows(nextStored, known) ? nextStored : known;
             lock.lock();
             try {
+                stored = nextStored;
+                outage = nextOutage;
                 view = new ClusterView(catalog, Map.copyOf(online), Map.copyOf(memberships), fault(catalog));
                 changed.signalAll();
             } finally {
@@ -138,9 +140,7 @@ public final class CatalogStore implements AutoCloseable {
             if (outage != null) {
                 return outage;
             }
-            if (!follows(stored, catalog)
-                    && stored.version() > 0
-                    && !stored.clusterId().equals(catalog.clusterId())) {
+            if (!stored.mayPrecede(catalog)) {
                 return "etcd holds another cluster (%s) than this host belongs to (%s); check its address"
                         .formatted(stored.clusterId(), catalog.clusterId());
             }
@@ -157,6 +157,15 @@ public final class CatalogStore implements AutoCloseable {
     private static boolean follows(Catalog next, Catalog known) {
         return known.version() == 0
                 || (next.clusterId().equals(known.clusterId()) && next.version() >= known.version());
+    }
+
+    private static Optional<Membership> membership(String text) {
+        try {
+            return Optional.of(Membership.parse(text));
+        } catch (IllegalArgumentException _) {
+            // The volume's nodes report it.
+            return Optional.empty();
+        }
     }
 
     private static Presence presence(String text) {
@@ -180,6 +189,11 @@ public final class CatalogStore implements AutoCloseable {
     /// Whether etcd is reachable, whatever it holds.
     public boolean isConnected() {
         return outage == null;
+    }
+
+    /// Whether the first attempt to read etcd has ended.
+    public boolean hasTried() {
+        return !CONNECTING.equals(outage);
     }
 
     /// Adds a listener that runs after each change of the view, and must not block.
@@ -269,22 +283,22 @@ public final class CatalogStore implements AutoCloseable {
                     return;
                 }
                 CatalogEdit edit = difference(base, newest);
-                boolean last = edit.changes().size() < EDIT_KEYS_MAX;
+                boolean last = edit.changes().size() < CatalogEdit.KEYS_MAX;
                 // Version 0 makes every host keep its own catalog in the meantime.
-                boolean _ = commit(base, edit, last ? newest.version() + 1 : 0);
+                boolean _ = commit(base, edit, last ? newest.version() + RESTORE_VERSIONS : 0);
             }
         } finally {
             writing.release();
         }
     }
 
-    /// Returns up to [#EDIT_KEYS_MAX] of the changes that turn one catalog into another.
+    /// Returns up to [CatalogEdit#KEYS_MAX] of the changes that turn one catalog into another.
     private static CatalogEdit difference(Catalog from, Catalog to) {
         CatalogEdit edit = new CatalogEdit();
         Stream.concat(from.entries("").keySet().stream(), to.entries("").keySet().stream())
                 .distinct()
                 .filter(key -> !key.equals(Catalog.HEAD) && !from.get(key).equals(to.get(key)))
-                .limit(EDIT_KEYS_MAX)
+                .limit(CatalogEdit.KEYS_MAX)
                 .forEach(key -> to.get(key).ifPresentOrElse(value -> edit.put(key, value), () -> edit.delete(key)));
         return edit;
     }

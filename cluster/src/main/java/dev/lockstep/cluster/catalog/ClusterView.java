@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import dev.lockstep.colo.machine.Membership;
 import java.util.Comparator;
 import java.util.Map;
 import java.util.Optional;
@@ -9,18 +10,39 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param catalog the newest catalog that the host has seen, which etcd may have lost
 /// @param online the hosts that hold a lease
-/// @param membershipRecords the text of the membership records, by ID
+/// @param memberships the membership records in etcd, by ID
 /// @param fault why the view may be out of date, so that nothing may be changed; null if it is current
 ///
 /// @hidden
 public record ClusterView(
         Catalog catalog,
         Map<String, Presence> online,
-        Map<String, String> membershipRecords,
+        Map<String, Membership> memberships,
         @Nullable String fault) {
     /// Whether etcd is available and has the newest catalog.
     public boolean isCurrent() {
         return fault == null;
+    }
+
+    /// Returns the membership record of a volume, if etcd has one.
+    public Optional<Membership> membership(VolumeRecord volume) {
+        return Optional.ofNullable(volume.membershipId()).map(memberships::get);
+    }
+
+    /// Returns the mode of a host; an unknown one counts as removed.
+    public HostRecord.Mode mode(String host) {
+        HostRecord known = catalog.hosts().get(host);
+        return known == null ? HostRecord.Mode.REMOVED : known.mode();
+    }
+
+    public boolean isRemoved(String host) {
+        return mode(host) == HostRecord.Mode.REMOVED;
+    }
+
+    /// Whether a host is a member of a volume, or is to become one.
+    public boolean needs(String host, VolumeRecord volume) {
+        return volume.hosts().contains(host)
+                || membership(volume).map(it -> it.member(host).isPresent()).orElse(volume.involves(host));
     }
 
     /// Returns the host that plans: the first by name of those that hold a lease.

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.nbd.Address;
 import java.util.Locale;
 import java.util.Objects;
@@ -42,6 +43,11 @@ public record HostRecord(String name, String zone, String listen, String monitor
         if (capacityBytes < 0) {
             throw new IllegalArgumentException("--capacity must not be negative");
         }
+    }
+
+    /// Returns the host as a member of a volume.
+    public Member toMember() {
+        return new Member(name, listen, monitor);
     }
 
     public HostRecord withMode(Mode next) {

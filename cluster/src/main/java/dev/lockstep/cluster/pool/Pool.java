@@ -10,7 +10,7 @@ import java.util.Optional;
 /// Stores the replicas of one host. Calls for different volumes may be concurrent.
 ///
 /// @hidden
-public interface Pool extends AutoCloseable {
+public interface Pool {
     /// Where a replica is stored.
     ///
     /// @param state the path of its node's state file
@@ -44,7 +44,4 @@ public interface Pool extends AutoCloseable {
 
     /// Replaces the saved catalog, atomically and durably.
     void saveCatalog(Catalog catalog) throws IOException;
-
-    @Override
-    void close() throws IOException;
 }

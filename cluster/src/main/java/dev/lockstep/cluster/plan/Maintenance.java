@@ -1,0 +1,81 @@
+package dev.lockstep.cluster.plan;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import java.util.List;
+import java.util.Optional;
+
+/// Decides whether a host can be spared. Each obstacle is a message with the cause and the remedy.
+///
+/// @hidden
+public final class Maintenance {
+    private Maintenance() {}
+
+    /// Returns why a host should not be stopped now: a volume would lack more than this one replica, or have none.
+    public static Optional<String> drainObstacle(ClusterView view, String host) {
+        for (VolumeRecord volume : volumesOf(view, host)) {
+            long others = view.membership(volume).stream()
+                    .flatMap(it -> it.inSync().stream())
+                    .filter(it -> !it.equals(host)
+                            && view.online().containsKey(it)
+                            && view.mode(it) == HostRecord.Mode.ACTIVE)
+                    .count();
+            if (others < Math.max(1, volume.replicas() - 1)) {
+                return Optional.of(
+                        ("the volume %s would have %d of its %d replicas in sync on active hosts; wait until it is healthy,"
+                                        + " resume the other hosts, add --replicas")
+                                .formatted(volume.name(), others, volume.replicas()));
+            }
+        }
+        return Optional.empty();
+    }
+
+    /// Returns why the other hosts cannot take all of a host's replicas.
+    public static Optional<String> evacuationObstacle(ClusterView view, String host) {
+        Placement placement = new Placement(view);
+        for (VolumeRecord volume : volumesOf(view, host)) {
+            List<String> staying =
+                    volume.hosts().stream().filter(it -> !it.equals(host)).toList();
+            if (volume.hosts().contains(host) && staying.size() < volume.replicas()) {
+                Optional<String> target = placement.choose(volume, staying);
+                if (target.isEmpty()) {
+                    return Optional.of(
+                            "no host can take its replica of %s (%s); add a host, lower the volume's replicas"
+                                    .formatted(volume.name(), placement.obstacles(volume)));
+                }
+                VolumeRecord _ = placement.add(volume, target.get());
+            }
+        }
+        return Optional.empty();
+    }
+
+    /// Returns why a host may not be removed. Even force does not give up the last copy of a volume.
+    public static Optional<String> removalObstacle(ClusterView view, String host, boolean force) {
+        if (view.catalog().presentHosts().size() == 1) {
+            return Optional.of("it is the last host of the cluster; stop its service instead");
+        }
+        List<VolumeRecord> volumes = volumesOf(view, host);
+        for (VolumeRecord volume : volumes) {
+            if (view.membership(volume).stream()
+                    .flatMap(it -> it.inSync().stream())
+                    .allMatch(it -> it.equals(host) || view.isRemoved(it))) {
+                return Optional.of(
+                        "it may have the only current copy of the volume %s; run `lockstep cluster drain %s --replicas`, or delete the volume"
+                                .formatted(volume.name(), host));
+            }
+        }
+        return volumes.stream()
+                .filter(_ -> !force)
+                .findFirst()
+                .map(volume ->
+                        "it has a replica of the volume %s; run `lockstep cluster drain %s --replicas` first, or pass --force"
+                                .formatted(volume.name(), host));
+    }
+
+    private static List<VolumeRecord> volumesOf(ClusterView view, String host) {
+        return view.catalog().volumes().values().stream()
+                .filter(volume -> view.needs(host, volume))
+                .toList();
+    }
+}

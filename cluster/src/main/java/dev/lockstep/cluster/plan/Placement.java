@@ -1,0 +1,166 @@
+package dev.lockstep.cluster.plan;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.colo.machine.Membership;
+import java.util.Collection;
+import java.util.Comparator;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.function.Predicate;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+
+/// Chooses hosts for replicas by zone and free space. It counts its own choices, so it serves one edit of the catalog.
+/// Not thread-safe.
+///
+/// @hidden
+public final class Placement {
+    /// A pool with less free space is full, whatever its capacity.
+    private static final long FREE_BYTES_MIN = 16 << 20;
+
+    /// The multiplier of Fibonacci hashing.
+    private static final long GOLDEN_RATIO = 0x9e3779b97f4a7c15L;
+
+    private final ClusterView view;
+    private final Map<String, Long> provisionedBytes = new HashMap<>();
+
+    public Placement(ClusterView view) {
+        this.view = view;
+        for (VolumeRecord volume : view.catalog().volumes().values()) {
+            volume.hosts().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
+            volume.surplus().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
+        }
+    }
+
+    /// Returns the sum of the sizes of a host's replicas.
+    public long provisionedBytes(String host) {
+        return provisionedBytes.getOrDefault(host, 0L);
+    }
+
+    /// Returns why a host cannot receive a replica of a volume, as a clause that begins with its name.
+    public Optional<String> obstacle(HostRecord host, VolumeRecord volume) {
+        Presence presence = view.online().get(host.name());
+        if (host.mode() != HostRecord.Mode.ACTIVE) {
+            return Optional.of(host.name() + " is " + host.mode());
+        }
+        if (presence == null) {
+            return Optional.of(host.name() + " is offline");
+        }
+        if (presence.poolFault() != null || presence.failedVolumes().contains(volume.id())) {
+            return Optional.of(host.name() + " has a failed pool or replica");
+        }
+        return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes());
+    }
+
+    /// Returns why a host cannot provision more bytes, as a clause that begins with its name.
+    public Optional<String> lackOfSpace(HostRecord host, long bytes) {
+        long unprovisioned = host.capacityBytes() - provisionedBytes(host.name());
+        if (host.capacityBytes() > 0 && bytes > unprovisioned) {
+            return Optional.of(
+                    "%s has only %d MiB of its capacity left".formatted(host.name(), Math.max(0, unprovisioned) >> 20));
+        }
+        long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : bytes);
+        return Optional.ofNullable(view.online().get(host.name()))
+                .filter(presence -> presence.freeBytes() < needed)
+                .map(presence ->
+                        "%s has only %d MiB free in its pool".formatted(host.name(), presence.freeBytes() >> 20));
+    }
+
+    /// Describes why the hosts without a replica of a volume cannot receive one.
+    public String obstacles(VolumeRecord volume) {
+        List<String> reasons = view.catalog().hosts().values().stream()
+                .filter(host -> host.mode() != HostRecord.Mode.REMOVED
+                        && !volume.hosts().contains(host.name()))
+                .flatMap(host -> obstacle(host, volume).stream())
+                .limit(VolumeRecord.REPLICAS_MAX)
+                .toList();
+        return reasons.isEmpty() ? "the cluster has no further host" : String.join(", ", reasons);
+    }
+
+    /// Returns the best further host for a volume, without counting it.
+    ///
+    /// @param staying the hosts whose zones the new replica should avoid
+    public Optional<String> choose(VolumeRecord volume, Collection<String> staying) {
+        return choose(volume, staying, _ -> true);
+    }
+
+    /// Returns the best further host that is `ready`. It waits for such a host rather than share a zone needlessly.
+    Optional<String> choose(VolumeRecord volume, Collection<String> staying, Predicate<String> ready) {
+        return view.catalog().hosts().values().stream()
+                .filter(host -> !volume.hosts().contains(host.name())
+                        && obstacle(host, volume).isEmpty())
+                .min(Comparator.<HostRecord>comparingLong(host -> neighbours(host.name(), staying))
+                        .thenComparing(host -> !ready.test(host.name()))
+                        // A surplus replica needs only a partial resync.
+                        .thenComparing(host -> !volume.involves(host.name()))
+                        .thenComparingDouble(host -> load(host, volume.sizeBytes()))
+                        .thenComparingLong(host -> scatter(host.name(), volume)))
+                .map(HostRecord::name)
+                .filter(ready);
+    }
+
+    /// Returns a volume with a further host, and counts that replica.
+    public VolumeRecord add(VolumeRecord volume, String host) {
+        if (!volume.involves(host)) {
+            provisionedBytes.merge(host, volume.sizeBytes(), Long::sum);
+        }
+        return volume.withHosts(
+                Stream.concat(volume.hosts().stream(), Stream.of(host)).toList());
+    }
+
+    /// Returns a volume with as many of its missing hosts as can be found.
+    public VolumeRecord fill(VolumeRecord volume) {
+        Optional<String> next =
+                volume.hosts().size() < volume.replicas() ? choose(volume, volume.hosts()) : Optional.empty();
+        return next.map(host -> fill(add(volume, host))).orElse(volume);
+    }
+
+    /// Returns a new volume with its hosts in the order of their numbers of primaries, so that the roles spread.
+    public VolumeRecord spreadPrimary(VolumeRecord volume) {
+        Map<String, Long> primaries = view.catalog().volumes().values().stream()
+                .flatMap(it ->
+                        view
+                                .membership(it)
+                                .map(Membership::primary)
+                                .or(() -> it.hosts().stream().findFirst())
+                                .stream())
+                .collect(Collectors.groupingBy(host -> host, Collectors.counting()));
+        return volume.withHosts(volume.hosts().stream()
+                .sorted(Comparator.comparing(host -> primaries.getOrDefault(host, 0L)))
+                .toList());
+    }
+
+    /// Returns how many of the `others` are in the same zone as a host.
+    public long neighbours(String host, Collection<String> others) {
+        String zone = zone(host);
+        return zone.isEmpty()
+                ? 0
+                : others.stream()
+                        .filter(other -> !other.equals(host) && zone(other).equals(zone))
+                        .count();
+    }
+
+    /// Orders hosts differently for each volume. The partners of a host then vary, and all share its rebuilds.
+    static long scatter(String host, VolumeRecord volume) {
+        long hash = (((long) host.hashCode() << Integer.SIZE) + volume.id().hashCode()) * GOLDEN_RATIO;
+        return (hash ^ (hash >>> Integer.SIZE)) * GOLDEN_RATIO;
+    }
+
+    private String zone(String host) {
+        HostRecord known = view.catalog().hosts().get(host);
+        return known == null ? "" : known.zone();
+    }
+
+    private double load(HostRecord host, long addedBytes) {
+        long room = host.capacityBytes() > 0
+                ? host.capacityBytes()
+                : Objects.requireNonNull(view.online().get(host.name())).freeBytes();
+        return ((double) provisionedBytes(host.name()) + addedBytes) / room;
+    }
+}

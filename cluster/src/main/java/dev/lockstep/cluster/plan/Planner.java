@@ -1,0 +1,170 @@
+package dev.lockstep.cluster.plan;
+
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.colo.machine.Membership;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+
+/// Computes the next edit of the catalog: it replaces replicas that are gone, and follows the requested numbers.
+///
+/// Volumes with the fewest copies come first. A volume has one new replica at a time, and a host sends or receives at
+/// most [ClusterSettings#rebuildsPerHost]. A host that is gone stays in a volume until a replacement is found.
+///
+/// @hidden
+public final class Planner {
+    private final ClusterView view;
+    private final Set<String> lost;
+    private final Placement placement;
+    private final CatalogEdit edit = new CatalogEdit();
+
+    /// How many copies each host sends or receives.
+    private final Map<String, Integer> copying = new HashMap<>();
+
+    private Planner(ClusterView view, Set<String> lost) {
+        this.view = view;
+        this.lost = lost;
+        placement = new Placement(view);
+    }
+
+    /// Returns the next edit, which is empty if there is nothing to do now.
+    ///
+    /// @param lost the hosts that have been offline or without a pool for `replace-after`
+    public static CatalogEdit plan(ClusterView view, Set<String> lost) {
+        return view.isCurrent() ? new Planner(view, lost).plan() : new CatalogEdit();
+    }
+
+    private CatalogEdit plan() {
+        List<VolumeRecord> due = new ArrayList<>();
+        for (VolumeRecord volume : view.catalog().volumes().values()) {
+            for (String target : targets(volume)) {
+                countCopy(view.membership(volume).orElseThrow().primary(), target);
+            }
+            if (volume.origin() != null
+                    || volume.hosts().size() != volume.replicas()
+                    || !volume.surplus().isEmpty()
+                    || staying(volume).size() != volume.replicas()) {
+                due.add(volume);
+            }
+        }
+        due.sort(Comparator.comparingLong(this::copies));
+        due.stream().takeWhile(_ -> hasRoom()).forEach(this::plan);
+        for (VolumeRecord tombstone : view.catalog().tombstones().values()) {
+            VolumeRecord next = withoutRemovedHosts(tombstone);
+            if (hasRoom() && !next.equals(tombstone)) {
+                edit.putTombstone(next);
+            }
+        }
+        return edit;
+    }
+
+    /// Whether the edit can take another volume, which may need two keys.
+    private boolean hasRoom() {
+        return edit.changes().size() + 2 <= CatalogEdit.KEYS_MAX;
+    }
+
+    private void plan(VolumeRecord volume) {
+        VolumeRecord.Origin origin = volume.origin();
+        if (origin != null) {
+            if (lost.contains(origin.host()) || view.isRemoved(origin.host())) {
+                edit.delete(volume);
+            }
+            return;
+        }
+        VolumeRecord next = withoutRemovedHosts(view.membership(volume)
+                .map(it -> shrink(extend(volume, it), it))
+                .orElse(volume));
+        if (!next.equals(volume)) {
+            edit.put(next);
+        }
+    }
+
+    /// Adds a host if the volume needs one, and a copy can begin.
+    private VolumeRecord extend(VolumeRecord volume, Membership membership) {
+        List<String> staying = staying(volume);
+        String source = membership.primary();
+        if (staying.size() >= volume.replicas()
+                || !targets(volume).isEmpty()
+                || !view.online().containsKey(source)
+                || !mayCopy(source)) {
+            return volume;
+        }
+        Optional<String> target = placement.choose(volume, staying, host -> mayCopy(host) && !lost.contains(host));
+        target.ifPresent(host -> countCopy(source, host));
+        return target.map(host -> placement.add(volume, host)).orElse(volume);
+    }
+
+    /// Leaves the least useful hosts until the volume has no more than requested.
+    private VolumeRecord shrink(VolumeRecord volume, Membership membership) {
+        List<String> hosts = new ArrayList<>(volume.hosts());
+        while (hosts.size() > volume.replicas()) {
+            hosts.remove(Collections.min(
+                    hosts,
+                    Comparator.<String, Boolean>comparing(host -> !isGone(host, volume))
+                            .thenComparing(view.online()::containsKey)
+                            .thenComparing(membership.inSync()::contains)
+                            .thenComparingLong(host -> -placement.neighbours(host, hosts))
+                            .thenComparing(membership.primary()::equals)
+                            .thenComparingLong(host -> -placement.provisionedBytes(host))));
+        }
+        return volume.withHosts(hosts);
+    }
+
+    private VolumeRecord withoutRemovedHosts(VolumeRecord volume) {
+        VolumeRecord next = volume.withHosts(
+                volume.hosts().stream().filter(host -> !view.isRemoved(host)).toList());
+        for (String host : next.surplus()) {
+            next = view.isRemoved(host) ? next.withoutSurplus(host) : next;
+        }
+        return next;
+    }
+
+    private List<String> staying(VolumeRecord volume) {
+        return volume.hosts().stream().filter(host -> !isGone(host, volume)).toList();
+    }
+
+    private boolean isGone(String host, VolumeRecord volume) {
+        Presence presence = view.online().get(host);
+        return lost.contains(host)
+                || view.isRemoved(host)
+                || view.mode(host) == HostRecord.Mode.EVACUATED
+                || (presence != null && presence.failedVolumes().contains(volume.id()));
+    }
+
+    /// Returns the hosts that are receiving their first copy of a volume from a primary that is online.
+    private List<String> targets(VolumeRecord volume) {
+        return view.membership(volume)
+                .filter(it -> volume.origin() == null && view.online().containsKey(it.primary()))
+                .map(it -> volume.hosts().stream()
+                        .filter(host ->
+                                it.newcomers().contains(host) || it.member(host).isEmpty())
+                        .filter(host -> view.online().containsKey(host) && !isGone(host, volume))
+                        .toList())
+                .orElse(List.of());
+    }
+
+    private long copies(VolumeRecord volume) {
+        return view.membership(volume).stream()
+                .flatMap(it -> it.inSync().stream())
+                .filter(view.online()::containsKey)
+                .count();
+    }
+
+    private boolean mayCopy(String host) {
+        return copying.getOrDefault(host, 0) < view.catalog().settings().rebuildsPerHost();
+    }
+
+    private void countCopy(String source, String target) {
+        copying.merge(source, 1, Integer::sum);
+        copying.merge(target, 1, Integer::sum);
+    }
+}

@@ -1,0 +1,122 @@
+package dev.lockstep.cluster.plan;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
+import java.util.Comparator;
+import java.util.Optional;
+import java.util.Set;
+import java.util.function.Predicate;
+
+/// Decides what one host does to bring a volume to the state in the catalog.
+///
+/// @hidden
+public final class ReplicaRules {
+    private ReplicaRules() {}
+
+    /// Whether a host should run its replica. A surplus replica runs until it is known not to be a member.
+    public static boolean runsReplica(ClusterView view, String self, VolumeRecord volume) {
+        return volume.hosts().contains(self)
+                || (volume.surplus().contains(self)
+                        && view.membership(volume)
+                                .map(it -> it.member(self).isPresent())
+                                .orElse(true));
+    }
+
+    /// Whether a host should become the first primary of a new volume. A complete volume is never founded again, even
+    /// if all its replicas are lost, because it would come back empty.
+    public static boolean founds(ClusterView view, String self, VolumeRecord volume) {
+        return view.isCurrent()
+                && volume.origin() != null
+                && volume.membershipId() == null
+                && volume.hosts().indexOf(self) == 0;
+    }
+
+    /// Whether a host may delete its stopped replica: the volume must be fully redundant without it.
+    ///
+    /// @param primary the facts that the volume's primary has just reported
+    public static boolean mayDelete(ClusterView view, String self, VolumeRecord volume, NodeFacts primary) {
+        return view.isCurrent()
+                && volume.surplus().contains(self)
+                && primary.primary()
+                && primary.membership().member(self).isEmpty()
+                && primary.inSync().size() >= volume.replicas();
+    }
+
+    /// Returns the next step for a host's running replica. There is none unless the view is current.
+    ///
+    /// @param lost the hosts that have been offline or without a pool for `replace-after`
+    public static Optional<Step> next(
+            ClusterView view, Set<String> lost, String self, VolumeRecord volume, NodeFacts node) {
+        if (!view.isCurrent() || volume.origin() != null) {
+            return Optional.empty();
+        }
+        if (!node.primary()) {
+            return isHeir(view, lost, self, node.membership()) ? Optional.of(new Step.Promote()) : Optional.empty();
+        }
+        if (node.sizeBytes() < volume.sizeBytes()) {
+            return Optional.of(new Step.Grow(volume.sizeBytes()));
+        }
+        return removal(view, self, volume, node)
+                .or(() -> switchover(view, self, volume, node))
+                .or(() -> addition(view, volume, node.membership()));
+    }
+
+    /// Members elect a primary only while enough of them are running to accept writes. If too many are gone for good,
+    /// a survivor must take the role, because only a primary can rebuild the others.
+    private static boolean isHeir(ClusterView view, Set<String> lost, String self, Membership membership) {
+        Predicate<String> gone = host -> lost.contains(host) || view.isRemoved(host);
+        return membership.inSync().contains(self)
+                && (gone.test(membership.primary()) || membership.primary().equals(self))
+                && membership.members().stream()
+                                .map(Member::name)
+                                .filter(gone.negate())
+                                .count()
+                        < membership.minimum();
+    }
+
+    private static Optional<Step> removal(ClusterView view, String self, VolumeRecord volume, NodeFacts node) {
+        return node.membership().members().stream()
+                .map(Member::name)
+                .filter(host -> !host.equals(self) && isDispensable(view, host, volume, node))
+                .findFirst()
+                .map(Step.RemoveMember::new);
+    }
+
+    /// An outdated member stays until it has been replaced, because it counts for the minimum number of replicas.
+    private static boolean isDispensable(ClusterView view, String host, VolumeRecord volume, NodeFacts node) {
+        Membership membership = node.membership();
+        if (volume.hosts().contains(host)) {
+            return false;
+        }
+        long others = node.inSync().stream().filter(it -> !it.equals(host)).count();
+        return others >= volume.replicas()
+                || view.isRemoved(host)
+                || membership.newcomers().contains(host)
+                || (!node.inSync().contains(host) && membership.members().size() > Membership.MEMBERS_MAX);
+    }
+
+    private static Optional<Step> switchover(ClusterView view, String self, VolumeRecord volume, NodeFacts node) {
+        boolean leaving = isDispensable(view, self, volume, node);
+        if (!leaving && view.mode(self) == HostRecord.Mode.ACTIVE) {
+            return Optional.empty();
+        }
+        Predicate<String> active = host -> view.mode(host) == HostRecord.Mode.ACTIVE;
+        return volume.hosts().stream()
+                .filter(host -> !host.equals(self) && node.inSync().contains(host) && (leaving || active.test(host)))
+                .max(Comparator.<String, Boolean>comparing(active::test)
+                        .thenComparing(node.membership().writers()::contains)
+                        .thenComparingLong(host -> Placement.scatter(host, volume)))
+                .map(Step.Switchover::new);
+    }
+
+    private static Optional<Step> addition(ClusterView view, VolumeRecord volume, Membership membership) {
+        return volume.hosts().stream()
+                .filter(host -> membership.member(host).isEmpty() && !view.isRemoved(host))
+                .filter(_ -> membership.members().size() <= Membership.MEMBERS_MAX)
+                .findFirst()
+                .map(Step.AddMember::new);
+    }
+}

@@ -1,0 +1,17 @@
+package dev.lockstep.cluster.plan;
+
+/// An idempotent command for the local replica of a volume.
+///
+/// @hidden
+public sealed interface Step {
+    /// Claims the primary role without force, which the node rejects unless it has every acknowledged write.
+    record Promote() implements Step {}
+
+    record Grow(long sizeBytes) implements Step {}
+
+    record AddMember(String host) implements Step {}
+
+    record RemoveMember(String host) implements Step {}
+
+    record Switchover(String host) implements Step {}
+}

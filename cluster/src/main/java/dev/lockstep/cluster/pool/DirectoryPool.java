@@ -1,0 +1,256 @@
+package dev.lockstep.cluster.pool;
+
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import java.io.File;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.io.UncheckedIOException;
+import java.nio.file.Files;
+import java.nio.file.LinkOption;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.TreeMap;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// A pool of sparse raw images in a directory.
+///
+///     host                    the name of the host; without this file the pool counts as missing
+///     catalog.json            the newest catalog that the host has seen
+///     NAME@ID/disk.raw        a replica, or a symbolic link to an adopted image
+///     NAME@ID/state*          its state file and write-intent bitmap
+///
+/// A replica's directory has the suffix `~` while it is created or deleted, so a crash never leaves half of one.
+///
+/// @hidden
+public final class DirectoryPool implements Pool {
+    private static final Pattern REPLICA = Pattern.compile("[^@]+@([^@~]+)");
+    private static final List<String> FORMATS = List.of("raw", "qcow2");
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private record SavedCatalog(Map<String, String> entries) {
+        SavedCatalog {
+            entries = new TreeMap<>(Map.copyOf(entries));
+        }
+    }
+
+    private final Path directory;
+    private final String host;
+
+    /// Refers to the pool of a host, without I/O.
+    public DirectoryPool(Path directory, String host) {
+        this.directory = directory.toAbsolutePath();
+        this.host = host;
+    }
+
+    /// Creates the pool, or accepts one of this host. A pool without replicas forgets its cluster.
+    public void initialize() throws IOException {
+        try {
+            Files.createDirectories(directory);
+            if (!Files.exists(marker())) {
+                replace(marker(), host + "\n");
+            }
+        } catch (IOException e) {
+            throw failure("create the pool", directory, e);
+        }
+        if (list().isEmpty()) {
+            Files.deleteIfExists(catalog());
+        }
+    }
+
+    private Path marker() {
+        return directory.resolve("host");
+    }
+
+    private Path catalog() {
+        return directory.resolve("catalog.json");
+    }
+
+    /// An unmounted file system looks like an empty directory, which must not be filled with new replicas.
+    private void requirePresent() throws IOException {
+        String owner;
+        try {
+            owner = Files.readString(marker()).strip();
+        } catch (IOException e) {
+            throw new IOException(
+                    "the pool %s is missing (%s: %s); mount it, or run `lockstep cluster join` again for a new disk"
+                            .formatted(directory, marker().getFileName(), FileErrors.reason(e)),
+                    e);
+        }
+        if (!owner.equals(host)) {
+            throw new IOException("the pool %s belongs to the host %s; give each host its own"
+                    .formatted(directory, Names.quote(owner)));
+        }
+    }
+
+    private Path home(VolumeRecord volume) {
+        return directory.resolve(volume.name() + "@" + volume.id());
+    }
+
+    private Path scratch(VolumeRecord volume) {
+        return Path.of(home(volume) + "~");
+    }
+
+    @Override
+    public Optional<Replica> find(VolumeRecord volume) throws IOException {
+        requirePresent();
+        for (String format : FORMATS) {
+            Replica replica = replica(home(volume), format);
+            try {
+                Files.readAttributes(replica.image(), "size", LinkOption.NOFOLLOW_LINKS);
+                return Optional.of(replica);
+            } catch (NoSuchFileException _) {
+                // Any other failure must not look like an absent replica.
+            } catch (IOException e) {
+                throw failure("read", replica.image(), e);
+            }
+        }
+        return Optional.empty();
+    }
+
+    private static Replica replica(Path home, String format) {
+        return new Replica(home.resolve("disk." + format), format, home.resolve("state"));
+    }
+
+    @Override
+    public Replica create(VolumeRecord volume) throws IOException {
+        return install(volume, "raw", image -> {
+            try (RandomAccessFile file = new RandomAccessFile(image.toFile(), "rw")) {
+                file.setLength(volume.sizeBytes());
+                file.getChannel().force(true);
+            }
+        });
+    }
+
+    @Override
+    public Replica adopt(VolumeRecord volume, VolumeRecord.Image adopted) throws IOException {
+        return install(volume, adopted.format(), image -> Files.createSymbolicLink(image, Path.of(adopted.path())));
+    }
+
+    private interface ImageMaker {
+        void make(Path image) throws IOException;
+    }
+
+    private Replica install(VolumeRecord volume, String format, ImageMaker maker) throws IOException {
+        if (find(volume).isPresent()) {
+            throw new IOException("cannot create the replica %s: it exists".formatted(home(volume)));
+        }
+        // A state file that has lost its image must not describe the new one.
+        delete(volume);
+        Path scratch = scratch(volume);
+        try {
+            Files.createDirectory(
+                    scratch, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
+            maker.make(replica(scratch, format).image());
+            DirectorySync.withMetadata(scratch);
+            Files.move(scratch, home(volume), StandardCopyOption.ATOMIC_MOVE);
+            DirectorySync.withMetadata(directory);
+        } catch (IOException e) {
+            throw failure("create the replica", home(volume), e);
+        }
+        return replica(home(volume), format);
+    }
+
+    @Override
+    public void delete(VolumeRecord volume) throws IOException {
+        requirePresent();
+        try {
+            deleteScratch(volume);
+            if (Files.exists(home(volume))) {
+                Files.move(home(volume), scratch(volume), StandardCopyOption.ATOMIC_MOVE);
+                DirectorySync.withMetadata(directory);
+                deleteScratch(volume);
+            }
+        } catch (IOException e) {
+            throw failure("delete the replica", home(volume), e);
+        }
+    }
+
+    private void deleteScratch(VolumeRecord volume) throws IOException {
+        if (Files.exists(scratch(volume))) {
+            for (Path file : children(scratch(volume))) {
+                Files.delete(file);
+            }
+            Files.delete(scratch(volume));
+            DirectorySync.withMetadata(directory);
+        }
+    }
+
+    private static List<Path> children(Path parent) throws IOException {
+        try (Stream<Path> files = Files.list(parent)) {
+            return files.toList();
+        } catch (UncheckedIOException e) {
+            throw new IOException(e.getMessage(), e);
+        }
+    }
+
+    @Override
+    public Map<String, String> list() throws IOException {
+        requirePresent();
+        Map<String, String> replicas = new TreeMap<>();
+        for (Path child : children(directory)) {
+            Matcher name = REPLICA.matcher(child.getFileName().toString());
+            if (name.matches()) {
+                replicas.put(name.group(1), child.toString());
+            }
+        }
+        return replicas;
+    }
+
+    @Override
+    public Space space() throws IOException {
+        requirePresent();
+        // FileStore would parse the mount table at each call.
+        File file = directory.toFile();
+        return new Space(file.getTotalSpace(), file.getUsableSpace());
+    }
+
+    @Override
+    public Catalog loadCatalog() throws IOException {
+        requirePresent();
+        try {
+            return Catalog.of(RecordJson.parse(Files.readString(catalog()), SavedCatalog.class)
+                    .entries());
+        } catch (NoSuchFileException _) {
+            return Catalog.EMPTY;
+        } catch (IOException e) {
+            LOG.warn("{} is damaged, so no volume is served until etcd responds: {}", catalog(), FileErrors.reason(e));
+            return Catalog.EMPTY;
+        }
+    }
+
+    @Override
+    public void saveCatalog(Catalog catalog) throws IOException {
+        requirePresent();
+        try {
+            replace(catalog(), RecordJson.text(new SavedCatalog(catalog.entries(""))));
+        } catch (IOException e) {
+            throw failure("write", catalog(), e);
+        }
+    }
+
+    private static void replace(Path file, String text) throws IOException {
+        Path temporary = Path.of(file + "~");
+        Files.writeString(temporary, text);
+        DirectorySync.withMetadata(temporary);
+        Files.move(temporary, file, StandardCopyOption.ATOMIC_MOVE);
+        DirectorySync.parentOf(file);
+    }
+
+    private static IOException failure(String operation, Path path, IOException cause) {
+        return new IOException("cannot %s %s: %s".formatted(operation, path, FileErrors.reason(cause)), cause);
+    }
+}

@@ -1,0 +1,163 @@
+package dev.lockstep.cluster.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.ClusterSettings;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.BuildVersion;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.Objects;
+
+/// The service of one host. It serves every volume of the cluster, runs this host's replicas, and accepts the commands
+/// of a [ClusterClient]. Thread-safe.
+///
+/// It starts without etcd, from the catalog in its pool. Once etcd responds, a new host joins the cluster or founds it.
+///
+/// @hidden
+public final class ClusterService implements AutoCloseable {
+    /// How long a start waits for etcd before it serves the saved catalog, which may have deleted volumes.
+    private static final Duration CATALOG_TIMEOUT = Duration.ofSeconds(3);
+
+    private static final Duration COMMAND_TIMEOUT = Duration.ofMinutes(3);
+
+    private final LocalHost host;
+    private final NodeHost nodes;
+    private final QmpServer control = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
+    private final Peers peers;
+    private final Planning planning;
+    private final VolumeWorkers workers;
+    private final VolumeCreation creation;
+
+    private ClusterService(LocalHost host, NodeHost nodes) {
+        this.host = host;
+        this.nodes = nodes;
+        peers = new Peers(host, nodes.monitor());
+        planning = new Planning(host);
+        workers = new VolumeWorkers(host, name -> new VolumeWorker(name, host, nodes, peers, planning::lost));
+        creation = new VolumeCreation(host, nodes, peers);
+    }
+
+    /// Starts the service, and returns when it listens.
+    ///
+    /// @throws IOException if an address cannot be bound, or credentials cannot be read
+    /// @throws IllegalArgumentException if the configuration is invalid
+    public static ClusterService start(HostConfig config) throws IOException, InterruptedException {
+        HostRecord _ = config.toRecord();
+        ClusterSettings _ = config.toSettings();
+        LocalHost host = new LocalHost(config, new DirectoryPool(config.pool(), config.name()));
+        ClusterService service = null;
+        boolean started = false;
+        try {
+            service = new ClusterService(
+                    host,
+                    NodeHost.start(new NodeHost.Options(
+                            config.name(),
+                            config.export(),
+                            config.listen(),
+                            config.monitor(),
+                            config.tls(),
+                            config.insecure(),
+                            config.etcd())));
+            service.run();
+            started = true;
+            return service;
+        } finally {
+            if (!started && service != null) {
+                service.close();
+            } else if (!started) {
+                host.crash();
+            }
+        }
+    }
+
+    private void run() throws IOException, InterruptedException {
+        register(new HostCommands(host, peers, workers).commands());
+        register(new VolumeCommands(host, nodes, peers, creation).commands());
+        Address socket = host.config().control();
+        if (socket != null) {
+            Address _ = control.listen(socket);
+        }
+        host.start();
+        boolean _ = host.store().await(_ -> host.store().hasTried(), CATALOG_TIMEOUT);
+        workers.start();
+        planning.start();
+        creation.start();
+    }
+
+    /// Waits until this host has joined and holds its lease.
+    ///
+    /// @throws IOException with the cause, if that does not happen in time
+    public void awaitRegistered(Duration timeout) throws IOException, InterruptedException {
+        if (!store().await(view -> host.isMember(view) && view.online().containsKey(host.name()), timeout)) {
+            throw new IOException(
+                    Objects.requireNonNullElse(host.fault(store().view()), "this host has no lease in etcd"));
+        }
+    }
+
+    /// Returns a client that calls this service directly.
+    public ClusterClient client() {
+        return new ClusterClient(nodes.monitor()::execute, () -> {});
+    }
+
+    /// Adds commands to the host's monitor and to its control socket.
+    public void register(List<Command<?>> commands) {
+        for (Command<?> command : commands) {
+            command.register(nodes.monitor());
+            command.register(control);
+        }
+    }
+
+    /// Runs a command on the monitor of any host of the cluster.
+    public JsonNode execute(String otherHost, String command, ObjectNode arguments)
+            throws IOException, InterruptedException {
+        return peers.execute(otherHost, command, arguments, COMMAND_TIMEOUT);
+    }
+
+    public HostConfig config() {
+        return host.config();
+    }
+
+    public CatalogStore store() {
+        return host.store();
+    }
+
+    public NodeHost nodeHost() {
+        return nodes;
+    }
+
+    private void stopDeciding() {
+        control.close();
+        planning.close();
+        creation.close();
+        workers.stop();
+    }
+
+    /// Stops as if the process had been killed: nothing is handed over, and the lease expires by itself.
+    public void crash() {
+        stopDeciding();
+        host.crash();
+        nodes.crash();
+        workers.close();
+    }
+
+    /// Hands the primaries over to other hosts, and stops.
+    @Override
+    public void close() throws IOException {
+        stopDeciding();
+        try (host;
+                workers) {
+            nodes.close();
+        }
+    }
+}

@@ -1,0 +1,214 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterSettings;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.plan.Maintenance;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import org.jspecify.annotations.Nullable;
+
+/// The commands that show the cluster, maintain its hosts, and recover its catalog.
+final class HostCommands {
+
+    private record Named(@Argument("The host's name.") String name) {}
+
+    private record Drain(
+            @Argument("The host's name.") String name,
+
+            @Argument(value = "Move its replicas away too.", otherwise = "false")
+            boolean replicas,
+
+            @Argument(value = "Proceed even if volumes lose redundancy.", otherwise = "false")
+            boolean force) {}
+
+    private record Remove(
+            @Argument("The host's name.") String name,
+
+            @Argument(value = "Proceed even if volumes lose redundancy.", otherwise = "false")
+            boolean force) {}
+
+    private record Settings(
+            @Argument("How many seconds a host may be away before its replicas are rebuilt.")
+            long replaceAfter) {}
+
+    private record Recover(
+            @Argument(value = "Proceed even if some hosts do not respond.", otherwise = "false")
+            boolean force) {}
+
+    private record Report(
+            @Argument("The only volume to report on.") @Nullable
+            String volume) {}
+
+    private record CatalogCopy(Map<String, String> entries) {}
+
+    private final LocalHost host;
+    private final Peers peers;
+    private final VolumeWorkers workers;
+
+    HostCommands(LocalHost host, Peers peers, VolumeWorkers workers) {
+        this.host = host;
+        this.peers = peers;
+        this.workers = workers;
+    }
+
+    List<Command<?>> commands() {
+        return List.of(
+                Command.query(
+                        "cluster-status",
+                        "Returns the status of all hosts and volumes.",
+                        _ -> RecordJson.tree(status())),
+                Command.action(
+                        "cluster-drain",
+                        "Requests that a host gives up its primaries.",
+                        Drain.class,
+                        it -> host.attempt("drain the host", it.name(), () -> drain(it))),
+                Command.action(
+                        "cluster-resume",
+                        "Ends the drain of a host.",
+                        Named.class,
+                        it -> host.attempt(
+                                "resume the host",
+                                it.name(),
+                                () -> setMode(it.name(), HostRecord.Mode.ACTIVE, _ -> {}))),
+                Command.action(
+                        "cluster-remove",
+                        "Removes a host from the cluster.",
+                        Remove.class,
+                        it -> host.attempt(
+                                "remove the host",
+                                it.name(),
+                                () -> setMode(it.name(), HostRecord.Mode.REMOVED, view -> checkRemoval(view, it)))),
+                Command.action("cluster-set", "Changes the cluster's settings.", Settings.class, this::set),
+                new Command<>(
+                        "cluster-recover",
+                        "Rebuilds the catalog from the pools after etcd has lost data.",
+                        Recover.class,
+                        it -> RecordJson.tree(recover(it.force()))),
+                new Command<>(
+                        "x-host-report",
+                        "Returns this host's part of the status.",
+                        Report.class,
+                        it -> RecordJson.tree(workers.report(it.volume()))),
+                Command.query(
+                        "x-host-catalog",
+                        "Returns the newest catalog that this host has seen.",
+                        _ -> RecordJson.tree(
+                                new CatalogCopy(host.store().view().catalog().entries("")))));
+    }
+
+    private ClusterStatus status() throws InterruptedException {
+        ClusterView view = host.newestView();
+        return new StatusBuilder(view, peers.reports(view), host.config().export())
+                .cluster(host.name(), host.fault(view));
+    }
+
+    /// Returns a host that has not been removed.
+    static HostRecord find(ClusterView view, String name) throws IOException {
+        HostRecord found = view.catalog().hosts().get(name);
+        if (found == null || found.mode() == HostRecord.Mode.REMOVED) {
+            throw new IOException("there is no host %s; see `lockstep cluster status`".formatted(Names.quote(name)));
+        }
+        return found;
+    }
+
+    private interface Check {
+        void require(ClusterView view) throws IOException;
+    }
+
+    /// The check is a part of the transaction, so two commands cannot each rely on the other's host.
+    private void setMode(String name, HostRecord.Mode mode, Check check) throws IOException, InterruptedException {
+        ClusterView _ = host.store().update(view -> {
+            HostRecord before = find(view, name);
+            if (before.mode() == mode) {
+                return new CatalogEdit();
+            }
+            check.require(view);
+            return new CatalogEdit().put(before.withMode(mode));
+        });
+    }
+
+    private void drain(Drain request) throws IOException, InterruptedException {
+        String name = request.name();
+        setMode(name, request.replicas() ? HostRecord.Mode.EVACUATED : HostRecord.Mode.DRAINED, view -> {
+            Optional<String> obstacle = request.replicas()
+                    ? Maintenance.evacuationObstacle(view, name)
+                    : Maintenance.drainObstacle(view, name);
+            if (obstacle.isPresent() && !request.force()) {
+                throw new IOException(obstacle.get() + ", or pass --force");
+            }
+        });
+    }
+
+    private static void checkRemoval(ClusterView view, Remove request) throws IOException {
+        Optional<String> obstacle = Maintenance.removalObstacle(view, request.name(), request.force());
+        if (obstacle.isPresent()) {
+            throw new IOException(obstacle.get());
+        }
+    }
+
+    private void set(Settings request) throws IOException, InterruptedException {
+        ClusterView _ = host.store().update(view -> {
+            ClusterSettings before = view.catalog().settings();
+            return new CatalogEdit()
+                    .put(new ClusterSettings(before.id(), request.replaceAfter(), before.rebuildsPerHost()));
+        });
+    }
+
+    private ClusterClient.Recovery recover(boolean force) throws IOException, InterruptedException {
+        try {
+            Catalog newest = newestCatalog(host.store().refresh().catalog(), force);
+            Catalog stored = host.store().stored();
+            if (!stored.mayPrecede(newest)) {
+                throw new IOException(
+                        "etcd holds another cluster (%s); check its address".formatted(stored.clusterId()));
+            }
+            boolean lost = stored.version() < newest.version();
+            if (lost) {
+                host.store().restore(newest);
+            }
+            return new ClusterClient.Recovery(
+                    lost, newest.presentHosts().size(), newest.volumes().size());
+        } catch (IOException e) {
+            throw new IOException("cannot recover the catalog: " + e.getMessage(), e);
+        }
+    }
+
+    /// Asks the hosts of a catalog for theirs. A newer one may name further hosts, which are asked in turn.
+    private Catalog newestCatalog(Catalog known, boolean force) throws IOException {
+        if (known.version() == 0) {
+            throw new IOException("the pool of this host has none; run the command on another host");
+        }
+        Map<String, CatalogCopy> copies =
+                peers.gather(known.presentHosts(), "x-host-catalog", Json.object(), CatalogCopy.class);
+        Optional<Catalog> newer = copies.values().stream()
+                .map(copy -> Catalog.of(copy.entries()))
+                .filter(it -> it.clusterId().equals(known.clusterId()) && it.version() > known.version())
+                .max(Comparator.comparingLong(Catalog::version));
+        if (newer.isPresent()) {
+            return newestCatalog(newer.get(), force);
+        }
+        List<String> silent = known.presentHosts().stream()
+                .map(HostRecord::name)
+                .filter(name -> !copies.containsKey(name))
+                .toList();
+        if (!silent.isEmpty() && !force) {
+            throw new IOException(
+                    "there is no response from %s, whose catalog may be newer; start the service there, or pass --force"
+                            .formatted(String.join(", ", silent)));
+        }
+        return known;
+    }
+}

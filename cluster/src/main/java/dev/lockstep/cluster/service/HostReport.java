@@ -1,0 +1,54 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.NodeFacts;
+import java.util.Collection;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// What a host reports about itself on request. Unlike its [Presence], this is never stored.
+///
+/// @param poolFault null if the pool works
+/// @param volumes the volumes that have a replica or clients on the host, by ID
+/// @param orphans the locations of replicas that the catalog does not assign to the host
+record HostReport(
+        long totalBytes,
+        long freeBytes,
+        @Nullable String poolFault,
+        Map<String, VolumeReport> volumes,
+        List<String> orphans) {
+    /// One volume on a host.
+    ///
+    /// @param failure why its replica does not run; null if it does, or there is none
+    /// @param obstacle why the next step keeps failing; null if it does not
+    /// @param node null unless a replica is running and has a membership record
+    record VolumeReport(
+            int clients,
+            @Nullable String failure,
+            @Nullable String obstacle,
+            @Nullable NodeReport node) {}
+
+    /// A running replica.
+    ///
+    /// @param waitingFor what keeps requests from being served; null if nothing does
+    /// @param resyncs on the primary, the progress of each member that is being resynchronised
+    record NodeReport(
+            NodeFacts facts, boolean holdsWrites, @Nullable String waitingFor, Map<String, Progress> resyncs) {}
+
+    record Progress(long copiedBytes, long totalBytes) {}
+
+    /// Returns the report of the replica that is a volume's primary. Of two, the one with the newer record counts.
+    static Optional<NodeReport> primary(Collection<HostReport> reports, VolumeRecord volume) {
+        return reports.stream()
+                .flatMap(report -> Stream.ofNullable(report.volumes().get(volume.id())))
+                .flatMap(report -> Stream.ofNullable(report.node()))
+                .max(Comparator.<NodeReport>comparingLong(
+                                node -> node.facts().membership().version())
+                        .thenComparing(node -> node.facts().primary()))
+                .filter(node -> node.facts().primary());
+    }
+}

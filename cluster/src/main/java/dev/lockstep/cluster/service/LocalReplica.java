@@ -1,0 +1,178 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.Status;
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.MemberStatus;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.colo.node.ReplicaNode;
+import java.io.IOException;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.OptionalLong;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Runs this host's replica of the volume with one name, and restarts it after a failure.
+///
+/// [#failure] and [#report] may be called from any thread, and the rest only by the volume's worker.
+final class LocalReplica {
+    private static final long RESTART_NANOS = TimeUnit.SECONDS.toNanos(10);
+    private static final long IMAGE_CHECK_NANOS = TimeUnit.SECONDS.toNanos(10);
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private final String name;
+    private final LocalHost host;
+    private final NodeHost nodes;
+    private volatile @Nullable String failure;
+    private boolean started;
+
+    /// The [System#nanoTime] of the first failure since the replica was last in sync.
+    private OptionalLong failingSince = OptionalLong.empty();
+
+    private long failedNanos;
+    private long checkedNanos;
+
+    LocalReplica(String name, LocalHost host, NodeHost nodes) {
+        this.name = name;
+        this.host = host;
+        this.nodes = nodes;
+    }
+
+    /// Returns why the replica does not work; null if it does, or there is none.
+    @Nullable
+    String failure() {
+        return failure;
+    }
+
+    /// Returns the running node, which it starts if necessary. There is none after a [#failure], and for a surplus
+    /// replica that does not exist.
+    Optional<ReplicaNode> keepRunning(ClusterView view, VolumeRecord volume, List<Member> members)
+            throws InterruptedException {
+        long now = System.nanoTime();
+        try {
+            if (failure == null && started) {
+                check(volume, now);
+            } else if (failure == null || now - failedNanos >= RESTART_NANOS) {
+                start(volume, members);
+            }
+        } catch (IOException | IllegalArgumentException e) {
+            if (!String.valueOf(e.getMessage()).equals(failure)) {
+                LOG.error("{}: the replica has failed: {}", name, e.getMessage());
+            }
+            failure = String.valueOf(e.getMessage());
+            failedNanos = now;
+            failingSince = OptionalLong.of(failingSince.orElse(now));
+        }
+        long failingSeconds = TimeUnit.NANOSECONDS.toSeconds(now - failingSince.orElse(now));
+        host.setFailed(
+                volume.id(),
+                failure != null && failingSeconds >= view.catalog().settings().replaceAfterSeconds());
+        return nodes.replica(name).filter(_ -> failure == null);
+    }
+
+    private void start(VolumeRecord volume, List<Member> members) throws IOException, InterruptedException {
+        started = false;
+        nodes.stopReplica(name);
+        Optional<Pool.Replica> found = host.pool().find(volume);
+        if (found.isPresent() || volume.hosts().contains(host.name())) {
+            Pool.Replica files = found.isPresent() ? found.get() : create(volume);
+            // A volume has a limited number of members, and the list must have this host.
+            List<Member> listed = members.stream()
+                    .filter(it ->
+                            it.name().equals(host.name()) || volume.hosts().contains(it.name()))
+                    .toList();
+            ReplicaNode _ =
+                    nodes.startReplica(nodes.replicaOptions(name, Disks.lone(files.image(), files.format()), listed)
+                            .state(files.state())
+                            .heartbeatTimeout(host.config().heartbeatTimeout())
+                            .build());
+            started = true;
+            checkedNanos = System.nanoTime();
+        }
+        failure = null;
+    }
+
+    private Pool.Replica create(VolumeRecord volume) throws IOException, InterruptedException {
+        // The saved catalog must describe every replica in the pool.
+        host.saveCatalog();
+        VolumeRecord.Origin origin = volume.origin();
+        VolumeRecord.Image adopted = origin == null ? null : origin.images().get(host.name());
+        return adopted == null ? host.pool().create(volume) : host.pool().adopt(volume, adopted);
+    }
+
+    private void check(VolumeRecord volume, long now) throws IOException {
+        ReplicaNode node = nodes.replica(name)
+                .orElseThrow(() -> new IOException(nodes.failure(name).orElse("it has stopped")));
+        Status status = node.status();
+        if (status.health() != null && status.health().disk() == DiskState.FAILED) {
+            throw new IOException(Objects.requireNonNullElse(status.error(), "its disk has failed"));
+        }
+        if (status.state() == State.RUNNING) {
+            failingSince = OptionalLong.empty();
+            // Only while other copies are in sync: an open image that was deleted can still be the source of a rebuild.
+            if (now - checkedNanos >= IMAGE_CHECK_NANOS
+                    && node.membership().filter(it -> it.inSync().size() > 1).isPresent()) {
+                checkedNanos = now;
+                if (host.pool().find(volume).isEmpty()) {
+                    throw new IOException("its image has been deleted");
+                }
+            }
+        }
+    }
+
+    /// Stops the replica, if it runs. The name stays attached.
+    void stop(VolumeRecord volume) throws IOException {
+        forget(volume);
+        nodes.stopReplica(name);
+    }
+
+    /// Resets the state of a replica that is about to be stopped.
+    void forget(VolumeRecord volume) {
+        started = false;
+        failure = null;
+        failingSince = OptionalLong.empty();
+        host.setFailed(volume.id(), false);
+    }
+
+    /// Describes the running node; empty if there is none, or it has no membership record yet.
+    Optional<HostReport.NodeReport> report() {
+        return nodes.replica(name).flatMap(node -> node.membership().map(it -> describe(node.status(), it)));
+    }
+
+    private static HostReport.NodeReport describe(Status status, Membership membership) {
+        Set<String> inSync = new TreeSet<>();
+        Map<String, HostReport.Progress> resyncs = new TreeMap<>();
+        for (Status.Replica member : status.role() == Role.PRIMARY ? status.members() : List.<Status.Replica>of()) {
+            Status.SyncProgress sync = Objects.requireNonNullElse(member.sync(), new Status.SyncProgress(0, 0, 0));
+            if (member.state().equals(MemberStatus.Condition.IN_SYNC.label())) {
+                inSync.add(member.name());
+            } else if (member.state().equals(MemberStatus.Condition.SYNCING.label())) {
+                resyncs.put(member.name(), new HostReport.Progress(sync.copiedBytes(), sync.totalBytes()));
+            }
+        }
+        NodeFacts facts = new NodeFacts(
+                status.role() == Role.PRIMARY,
+                membership,
+                inSync,
+                status.disks().getFirst().sizeBytes());
+        String waitingFor =
+                status.health() == null ? null : status.health().clients().waitingFor();
+        return new HostReport.NodeReport(facts, status.holdsWrites(), waitingFor, resyncs);
+    }
+}

@@ -1,0 +1,107 @@
+package dev.lockstep.cluster.service;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Runs a task again and again on a virtual thread: after the delay that it returns, or when woken. A task that fails
+/// is repeated with a growing delay.
+final class Loop implements AutoCloseable {
+    /// The delay of a task that runs only when woken.
+    static final Duration UNTIL_WOKEN = Duration.ofDays(1);
+
+    private static final Duration RETRY_MIN = Duration.ofMillis(10);
+    private static final Duration RETRY_MAX = Duration.ofSeconds(1);
+    private static final Duration STOP_TIMEOUT = Duration.ofSeconds(10);
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    interface Task {
+        /// Returns the delay until the next run.
+        Duration run() throws IOException, InterruptedException;
+    }
+
+    private final Semaphore wakeUps = new Semaphore(0);
+    private final Thread thread;
+    private volatile boolean stopped;
+    private volatile @Nullable String fault;
+
+    /// Creates a loop that does not run yet.
+    ///
+    /// @param name the subject of its log messages
+    Loop(String name, Task task) {
+        thread = Thread.ofVirtual().name(name).unstarted(() -> run(name, task));
+    }
+
+    void start() {
+        thread.start();
+    }
+
+    private void run(String name, Task task) {
+        Duration retry = RETRY_MIN;
+        try {
+            while (!stopped) {
+                Duration delay;
+                try {
+                    delay = task.run();
+                    fault = null;
+                    retry = RETRY_MIN;
+                } catch (IOException | RuntimeException e) {
+                    delay = retry;
+                    retry = Collections.min(List.of(retry.multipliedBy(2), RETRY_MAX));
+                    report(name, e, delay.equals(RETRY_MAX));
+                }
+                if (wakeUps.tryAcquire(delay.toNanos(), TimeUnit.NANOSECONDS)) {
+                    wakeUps.drainPermits();
+                }
+            }
+        } catch (InterruptedException _) {
+            // The loop was cancelled.
+        }
+    }
+
+    /// A failure that the quick retries overcome is normal, as while another host starts its replica.
+    private void report(String name, Exception failure, boolean lasting) {
+        String message = Objects.requireNonNullElse(failure.getMessage(), failure.toString());
+        if (!lasting || stopped || message.equals(fault)) {
+            LOG.debug("{}: {}", name, message);
+            return;
+        }
+        fault = message;
+        LOG.warn("{}: {}", name, message, failure instanceof IOException ? null : failure);
+    }
+
+    /// Returns why the task keeps failing; null if it does not.
+    @Nullable
+    String fault() {
+        return fault;
+    }
+
+    /// Runs the task soon, or once more if it is running.
+    void wake() {
+        wakeUps.release();
+    }
+
+    /// Ends the loop after the current run. It does not interrupt, which would close the files that the task uses.
+    void stop() {
+        stopped = true;
+        wake();
+    }
+
+    /// Ends the loop, and waits a limited time for the current run.
+    @Override
+    public void close() {
+        stop();
+        try {
+            boolean _ = thread.isAlive() && thread.join(STOP_TIMEOUT);
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+    }
+}

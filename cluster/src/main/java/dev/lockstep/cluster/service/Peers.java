@@ -1,0 +1,105 @@
+package dev.lockstep.cluster.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.function.Predicate;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Runs commands on the monitors of the cluster's hosts, including this one. Thread-safe.
+///
+/// Each call has a connection of its own, so an idle cluster has none.
+final class Peers {
+    private static final Duration TIMEOUT = Duration.ofSeconds(10);
+
+    /// The time-out for a host without a lease, which probably does not respond.
+    private static final Duration OFFLINE_TIMEOUT = Duration.ofSeconds(2);
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private final LocalHost self;
+    private final QmpServer local;
+
+    Peers(LocalHost self, QmpServer local) {
+        this.self = self;
+        this.local = local;
+    }
+
+    /// Runs a command on one host.
+    JsonNode execute(String host, String command, ObjectNode arguments, Duration timeout)
+            throws IOException, InterruptedException {
+        HostRecord target = self.store().view().catalog().hosts().get(host);
+        if (target == null) {
+            throw new IOException("there is no host " + Names.quote(host));
+        }
+        return execute(target, command, arguments, timeout);
+    }
+
+    private JsonNode execute(HostRecord host, String command, ObjectNode arguments, Duration timeout)
+            throws IOException, InterruptedException {
+        if (host.name().equals(self.name())) {
+            return local.execute(command, arguments);
+        }
+        Address address = Address.parse(host.monitor());
+        Duration connectTimeout = Collections.min(List.of(timeout, TIMEOUT));
+        try (QmpClient client = QmpClient.connect(
+                address, connectTimeout, self.config().tls().client(address), new QmpClient.Listener() {})) {
+            return client.execute(command, arguments, timeout);
+        }
+    }
+
+    /// Runs a command on several hosts at once, and returns the results of those that respond.
+    <T extends Record> Map<String, T> gather(
+            Collection<HostRecord> hosts, String command, ObjectNode arguments, Class<T> type) {
+        Map<String, T> results = new ConcurrentHashMap<>();
+        Set<String> online = self.store().view().online().keySet();
+        try (ExecutorService calls = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (HostRecord host : hosts) {
+                Duration timeout = online.contains(host.name()) ? TIMEOUT : OFFLINE_TIMEOUT;
+                calls.execute(() -> {
+                    try {
+                        results.put(host.name(), RecordJson.read(execute(host, command, arguments, timeout), type));
+                    } catch (IOException | InterruptedException e) {
+                        LOG.debug("{} did not answer {}: {}", host.name(), command, e.getMessage());
+                    }
+                });
+            }
+        }
+        return results;
+    }
+
+    /// Returns the reports of all hosts that respond.
+    Map<String, HostReport> reports(ClusterView view) {
+        return gather(view.catalog().presentHosts(), "x-host-report", Json.object(), HostReport.class);
+    }
+
+    /// Returns the reports on one volume of the chosen hosts that respond.
+    Map<String, HostReport> reports(ClusterView view, VolumeRecord volume, Predicate<String> chosen) {
+        return gather(
+                view.catalog().presentHosts().stream()
+                        .filter(host -> chosen.test(host.name()))
+                        .toList(),
+                "x-host-report",
+                Json.object().put("volume", volume.name()),
+                HostReport.class);
+    }
+}

@@ -1,0 +1,357 @@
+package dev.lockstep.cluster.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Caller;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The commands that create, show, change and delete volumes.
+final class VolumeCommands {
+    private static final Duration RESIZE_TIMEOUT = Duration.ofSeconds(60);
+    private static final Duration VERIFY_TIMEOUT = Duration.ofMinutes(2);
+    private static final Duration CLEAN_UP_TIMEOUT = Duration.ofSeconds(10);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+
+    /// How long a delete waits for clients that are just disconnecting.
+    private static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(1);
+
+    private record Named(@Argument("The volume's name.") String name) {}
+
+    private record Create(
+            @Argument("The volume's name.") String name,
+            @Argument("The size in bytes.") long size,
+
+            @Argument("The number of replicas. The default is 3, or 2 in a cluster of two hosts.") @Nullable
+            Long replicas,
+
+            @Argument(
+                    value = "Delete the volume unless this connection sends `volume-end-import`.",
+                    name = "import",
+                    otherwise = "false")
+            boolean importing) {}
+
+    private record EndImport(
+            @Argument("The volume's name.") String name,
+
+            @Argument("The ID that `volume-create` returned.")
+            String id,
+
+            @Argument("False deletes the volume.") boolean keep) {}
+
+    private record Adopt(
+            @Argument("The volume's name.") String name,
+            @Argument("The disks of the stopped pair.") List<Adoption.Disk> disks) {}
+
+    private record Resize(
+            @Argument("The volume's name.") String name,
+            @Argument("The new size in bytes.") long size) {}
+
+    private record SetReplicas(
+            @Argument("The volume's name.") String name,
+            @Argument("The number of replicas.") long replicas) {}
+
+    private record Move(
+            @Argument("The volume's name.") String name,
+            @Argument("The host that gives up its replica.") String from,
+
+            @Argument("The host that receives it. By default the cluster chooses.") @Nullable
+            String to) {}
+
+    private record Verify(
+            @Argument("The volume's name.") String name,
+
+            @Argument("Where to start, in bytes: 0, or `endBytes` of the previous call.")
+            long offset,
+
+            @Argument(value = "Rewrite the ranges that differ.", otherwise = "false")
+            boolean repair) {}
+
+    private interface Amendment {
+        VolumeRecord apply(ClusterView view, VolumeRecord volume) throws IOException;
+    }
+
+    private final LocalHost host;
+    private final NodeHost nodes;
+    private final Peers peers;
+    private final VolumeCreation creation;
+
+    VolumeCommands(LocalHost host, NodeHost nodes, Peers peers, VolumeCreation creation) {
+        this.host = host;
+        this.nodes = nodes;
+        this.peers = peers;
+        this.creation = creation;
+    }
+
+    List<Command<?>> commands() {
+        return List.of(
+                new Command<>(
+                        "volume-status",
+                        "Returns the status of a volume.",
+                        Named.class,
+                        it -> RecordJson.tree(status(host.newestView(), it.name()))),
+                new Command<>(
+                        "volume-create",
+                        "Creates an empty volume, and returns its status.",
+                        Create.class,
+                        (it, caller) -> change("create", it.name(), () -> create(it, caller))),
+                Command.action(
+                        "volume-end-import",
+                        "Completes or deletes a volume that is being imported.",
+                        EndImport.class,
+                        it -> host.attempt("import the volume", it.name(), () -> endImport(it))),
+                new Command<>(
+                        "volume-adopt",
+                        "Makes the disks of a stopped pair the replicas of a new volume.",
+                        Adopt.class,
+                        it -> change("adopt", it.name(), () -> adopt(it))),
+                new Command<>(
+                        "volume-resize",
+                        "Grows a volume.",
+                        Resize.class,
+                        it -> change("resize", it.name(), () -> resize(it))),
+                new Command<>(
+                        "volume-set",
+                        "Requests another number of replicas.",
+                        SetReplicas.class,
+                        it -> change("change", it.name(), () -> setReplicas(it))),
+                new Command<>(
+                        "volume-move",
+                        "Requests that a replica moves to another host.",
+                        Move.class,
+                        it -> change(
+                                "move", it.name(), () -> amend(it.name(), (view, volume) -> move(view, volume, it)))),
+                new Command<>("volume-verify", "Runs `colo-verify` on a volume's primary.", Verify.class, this::verify),
+                Command.action(
+                        "volume-delete",
+                        "Deletes a volume that has no clients.",
+                        Named.class,
+                        it -> host.attempt("delete the volume", it.name(), () -> delete(it.name()))),
+                new Command<>(
+                        "x-host-verify",
+                        "Runs `colo-verify` on this host's replica.",
+                        Verify.class,
+                        it -> nodes.execute(
+                                it.name(),
+                                "colo-verify",
+                                Json.object().put("offset", it.offset()).put("repair", it.repair()))),
+                new Command<>(
+                        "x-host-examine",
+                        "Examines a pair's disk for `volume-adopt`.",
+                        Adoption.Disk.class,
+                        it -> RecordJson.tree(Adoption.examine(it))));
+    }
+
+    /// Runs an operation, and returns the volume's status after it.
+    private JsonNode change(String verb, String name, LocalHost.Operation operation)
+            throws IOException, InterruptedException {
+        host.attempt(verb + " the volume", name, operation);
+        return RecordJson.tree(status(host.store().view(), name));
+    }
+
+    private VolumeStatus status(ClusterView view, String name) throws IOException {
+        VolumeRecord volume = find(view, name);
+        // Hosts without a replica and without a lease would only delay the result.
+        Map<String, HostReport> reports = peers.reports(
+                view, volume, it -> volume.involves(it) || view.online().containsKey(it));
+        return new StatusBuilder(view, reports, host.config().export()).volume(volume);
+    }
+
+    private static VolumeRecord find(ClusterView view, String name) throws IOException {
+        VolumeRecord volume = view.catalog().volumes().get(name);
+        if (volume == null) {
+            throw new IOException("there is no volume %s; see `lockstep volume list`".formatted(Names.quote(name)));
+        }
+        return volume;
+    }
+
+    private void amend(String name, Amendment amendment) throws IOException, InterruptedException {
+        ClusterView _ = host.store().update(view -> {
+            VolumeRecord volume = find(view, name);
+            if (volume.origin() != null) {
+                throw new IOException("it is still being created; try again when that is complete");
+            }
+            VolumeRecord next = amendment.apply(view, volume);
+            return next.equals(volume) ? new CatalogEdit() : new CatalogEdit().put(next);
+        });
+    }
+
+    private void create(Create request, @Nullable Caller caller) throws IOException, InterruptedException {
+        Long replicas = request.replicas();
+        String id = creation.begin(request.name(), request.size(), replicas == null ? null : count(replicas));
+        if (!request.importing()) {
+            creation.end(request.name(), id);
+        } else if (caller != null) {
+            caller.whenGone(() -> creation.abandon(id));
+        }
+    }
+
+    private static int count(long replicas) {
+        return Math.clamp(replicas, Integer.MIN_VALUE, Integer.MAX_VALUE);
+    }
+
+    private void endImport(EndImport request) throws IOException, InterruptedException {
+        if (request.keep()) {
+            creation.end(request.name(), request.id());
+        } else {
+            creation.discard(request.id());
+        }
+    }
+
+    private void adopt(Adopt request) throws IOException, InterruptedException {
+        Names.checkVolume(request.name());
+        Adoption.Plan plan = Adoption.plan(peers, request.disks());
+        creation.end(request.name(), creation.begin(request.name(), plan.sizeBytes(), plan.images()));
+    }
+
+    private void resize(Resize request) throws IOException, InterruptedException {
+        VolumeStatus before = status(host.store().refresh(), request.name());
+        if (before.health() == VolumeStatus.Health.UNAVAILABLE) {
+            throw new IOException("it is unavailable; see `lockstep volume status`");
+        }
+        amend(request.name(), (view, volume) -> {
+            VolumeRecord grown = volume.withSize(request.size());
+            if (request.size() < volume.sizeBytes()) {
+                throw new IOException("it has %d bytes, and a volume cannot shrink".formatted(volume.sizeBytes()));
+            }
+            Placement placement = new Placement(view);
+            for (HostRecord member : view.catalog().presentHosts()) {
+                Optional<String> lack = placement.lackOfSpace(member, request.size() - volume.sizeBytes());
+                if (volume.hosts().contains(member.name()) && lack.isPresent() && !grown.equals(volume)) {
+                    throw new IOException(lack.get() + "; add space, or move the replica");
+                }
+            }
+            return grown;
+        });
+        VolumeStatus after = poll(
+                request.name(),
+                it -> it.sizeBytes() >= request.size() && it.inSync() >= before.inSync(),
+                RESIZE_TIMEOUT);
+        if (after.sizeBytes() < request.size() || after.primary() == null) {
+            throw new IOException(
+                    "it has not grown yet, and the cluster keeps trying; " + String.join("; ", after.notes()));
+        }
+    }
+
+    /// Returns the first status that satisfies a condition, or else the last one.
+    private VolumeStatus poll(String name, Predicate<VolumeStatus> condition, Duration timeout)
+            throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + timeout.toNanos();
+        VolumeStatus status = status(host.store().view(), name);
+        while (!condition.test(status) && System.nanoTime() - deadline < 0) {
+            Thread.sleep(POLL_INTERVAL);
+            status = status(host.store().view(), name);
+        }
+        return status;
+    }
+
+    private void setReplicas(SetReplicas request) throws IOException, InterruptedException {
+        amend(request.name(), (view, volume) -> {
+            VolumeRecord next = volume.withReplicas(count(request.replicas()));
+            Placement placement = new Placement(view);
+            VolumeRecord trial = placement.fill(next);
+            if (next.replicas() > volume.replicas() && trial.hosts().size() < next.replicas()) {
+                throw new IOException("%d replicas need %d hosts, and %d can have one (%s); add hosts or space"
+                        .formatted(
+                                next.replicas(), next.replicas(), trial.hosts().size(), placement.obstacles(trial)));
+            }
+            return next;
+        });
+    }
+
+    private static VolumeRecord move(ClusterView view, VolumeRecord volume, Move request) throws IOException {
+        List<String> staying =
+                volume.hosts().stream().filter(it -> !it.equals(request.from())).toList();
+        if (staying.size() == volume.hosts().size()) {
+            throw new IOException("%s has no replica of it; its replicas are on %s"
+                    .formatted(Names.quote(request.from()), String.join(", ", volume.hosts())));
+        }
+        Placement placement = new Placement(view);
+        String to = request.to() != null
+                ? request.to()
+                : placement
+                        .choose(volume, staying)
+                        .orElseThrow(
+                                () -> new IOException("no host can take the replica: " + placement.obstacles(volume)));
+        Optional<String> obstacle = volume.hosts().contains(to)
+                ? Optional.of(to + " has a replica already")
+                : placement.obstacle(HostCommands.find(view, to), volume);
+        if (obstacle.isPresent()) {
+            throw new IOException(obstacle.get() + "; choose another host");
+        }
+        return placement.add(volume.withHosts(staying), to);
+    }
+
+    private JsonNode verify(Verify request) throws IOException, InterruptedException {
+        ClusterView view = host.store().view();
+        VolumeRecord volume = find(view, request.name());
+        HostReport.NodeReport primary = HostReport.primary(
+                        peers.reports(view, volume, volume::involves).values(), volume)
+                .orElseThrow(() ->
+                        new IOException("cannot verify the volume '%s': it has no primary; see `lockstep volume status`"
+                                .formatted(volume.name())));
+        return peers.execute(
+                primary.facts().membership().primary(), "x-host-verify", RecordJson.tree(request), VERIFY_TIMEOUT);
+    }
+
+    private void delete(String name) throws IOException, InterruptedException {
+        ClusterView before = host.store().refresh();
+        VolumeRecord volume = find(before, name);
+        requireNoGuest(before, name);
+        VolumeStatus _ = poll(name, it -> it.clients() == 0, DISCONNECT_TIMEOUT);
+        Map<String, HostReport> reports = peers.reports(
+                before, volume, it -> volume.involves(it) || before.online().containsKey(it));
+        for (HostRecord other : before.catalog().presentHosts()) {
+            HostReport report = reports.get(other.name());
+            if (report == null && before.online().containsKey(other.name())) {
+                throw new IOException(
+                        "%s does not respond, and may have clients of it; try again".formatted(other.name()));
+            }
+            HostReport.VolumeReport there =
+                    report == null ? null : report.volumes().get(volume.id());
+            if (there != null && there.clients() > 0) {
+                throw new IOException("it has clients on %s; disconnect them first".formatted(other.name()));
+            }
+        }
+        ClusterView _ = host.store().update(view -> {
+            requireNoGuest(view, name);
+            return new CatalogEdit()
+                    .delete(view.catalog()
+                            .current(volume)
+                            .orElseThrow(() -> new IOException("it was deleted meanwhile")));
+        });
+        // The result is then visible in the pools and exports of the hosts that respond.
+        boolean _ = host.store()
+                .await(
+                        view -> Stream.ofNullable(view.catalog().tombstones().get(volume.id()))
+                                .flatMap(tombstone -> tombstone.surplus().stream())
+                                .noneMatch(it -> reports.containsKey(it)
+                                        && reports.get(it).poolFault() == null),
+                        CLEAN_UP_TIMEOUT);
+    }
+
+    private static void requireNoGuest(ClusterView view, String name) throws IOException {
+        Optional<String> guest = view.catalog().guestOf(name);
+        if (guest.isPresent()) {
+            throw new IOException(
+                    "the guest %s uses it; run `lockstep guest remove` first".formatted(Names.quote(guest.get())));
+        }
+    }
+}

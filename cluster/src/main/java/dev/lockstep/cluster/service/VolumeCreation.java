@@ -1,0 +1,210 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.colo.node.NodeHost;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.SequencedMap;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+
+/// Creates volumes. A volume has an origin in the catalog until it is complete, and is deleted if its command ends
+/// first, so nothing stays half made. Thread-safe.
+final class VolumeCreation implements AutoCloseable {
+    private static final Duration TIMEOUT = Duration.ofSeconds(60);
+    private static final Duration REPORT_INTERVAL = Duration.ofMillis(500);
+    private static final int REPLICAS_DEFAULT = 3;
+
+    private final LocalHost host;
+    private final NodeHost nodes;
+    private final Peers peers;
+    private final Loop cleaner = new Loop("incomplete volumes", this::deleteAbandoned);
+
+    /// The IDs of the volumes whose commands are running on this host.
+    private final Set<String> running = ConcurrentHashMap.newKeySet();
+
+    VolumeCreation(LocalHost host, NodeHost nodes, Peers peers) {
+        this.host = host;
+        this.nodes = nodes;
+        this.peers = peers;
+    }
+
+    void start() {
+        host.store().onChange(cleaner::wake);
+        cleaner.start();
+    }
+
+    /// Creates an empty volume whose replicas are in sync. The caller must pass its ID to [#end].
+    ///
+    /// @param replicas null for the default
+    String begin(String name, long sizeBytes, @Nullable Integer replicas) throws IOException, InterruptedException {
+        return begin(name, true, (view, id) -> {
+            int count = replicas != null
+                    ? replicas
+                    : Math.clamp(view.catalog().presentHosts().size(), 2, REPLICAS_DEFAULT);
+            Placement placement = new Placement(view);
+            VolumeRecord volume = placement.fill(new VolumeRecord(
+                    name,
+                    id,
+                    sizeBytes,
+                    count,
+                    List.of(),
+                    Set.of(),
+                    new VolumeRecord.Origin(host.name(), Map.of()),
+                    null));
+            if (volume.hosts().size() < count) {
+                throw new IOException(
+                        "it needs %d hosts with room for %d MiB, and %d %s available (%s); add hosts or space, or pass a lower --replicas"
+                                .formatted(
+                                        count,
+                                        Math.ceilDiv(sizeBytes, 1 << 20),
+                                        volume.hosts().size(),
+                                        volume.hosts().size() == 1 ? "is" : "are",
+                                        placement.obstacles(volume)));
+            }
+            return placement.spreadPrimary(volume);
+        });
+    }
+
+    /// Creates a volume from existing images, and returns when it serves. The caller must pass its ID to [#end].
+    ///
+    /// @param images by host. The first has the data, and the others are compared with it
+    String begin(String name, long sizeBytes, SequencedMap<String, VolumeRecord.Image> images)
+            throws IOException, InterruptedException {
+        VolumeRecord.Origin origin = new VolumeRecord.Origin(host.name(), images);
+        return begin(
+                name,
+                false,
+                (_, id) -> new VolumeRecord(
+                        name, id, sizeBytes, images.size(), List.copyOf(images.keySet()), Set.of(), origin, null));
+    }
+
+    private interface Design {
+        VolumeRecord of(ClusterView view, String id) throws IOException;
+    }
+
+    private String begin(String name, boolean awaitsAll, Design design) throws IOException, InterruptedException {
+        Names.checkVolume(name);
+        String id = Names.randomId();
+        running.add(id);
+        boolean begun = false;
+        try {
+            ClusterView _ = host.store().update(view -> {
+                if (view.catalog().get(Catalog.VOLUMES + name).isPresent()) {
+                    throw new IOException("a volume with that name exists; choose another name");
+                }
+                return new CatalogEdit().put(design.of(view, id));
+            });
+            awaitServing(name, id, awaitsAll);
+            begun = true;
+            return id;
+        } finally {
+            if (!begun) {
+                discard(id);
+            }
+        }
+    }
+
+    private void awaitServing(String name, String id, boolean awaitsAll) throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + TIMEOUT.toNanos();
+        Predicate<ClusterView> ready = view -> find(view, name, id)
+                .filter(volume -> view.membership(volume)
+                        .filter(it -> !awaitsAll || it.inSync().containsAll(volume.hosts()))
+                        .isPresent())
+                .isPresent();
+        while (!(host.store().await(ready, REPORT_INTERVAL) && nodes.awaitServing(name, REPORT_INTERVAL))) {
+            ClusterView view = host.store().view();
+            VolumeRecord volume = find(view, name, id).orElseThrow(() -> new IOException("it was deleted meanwhile"));
+            boolean expired = System.nanoTime() - deadline > 0;
+            Map<String, HostReport> reports = peers.reports(view, volume, volume::involves);
+            for (String member : volume.hosts()) {
+                HostReport report = reports.get(member);
+                if (report == null) {
+                    throw new IOException("the host %s does not respond; see `lockstep cluster status`, and try again"
+                            .formatted(member));
+                }
+                HostReport.VolumeReport replica = report.volumes().get(id);
+                String fault = replica == null
+                        ? null
+                        : replica.failure() == null && expired ? replica.obstacle() : replica.failure();
+                if (fault != null) {
+                    throw new IOException("on %s: %s".formatted(member, fault));
+                }
+            }
+            if (expired) {
+                throw new IOException("its replicas did not connect within %d s; see the logs of %s"
+                        .formatted(TIMEOUT.toSeconds(), String.join(", ", volume.hosts())));
+            }
+        }
+    }
+
+    private static Optional<VolumeRecord> find(ClusterView view, String name, String id) {
+        return Optional.ofNullable(view.catalog().volumes().get(name))
+                .filter(volume -> volume.id().equals(id));
+    }
+
+    /// Completes a volume.
+    void end(String name, String id) throws IOException, InterruptedException {
+        try {
+            ClusterView _ = host.store()
+                    .update(view -> new CatalogEdit()
+                            .put(find(view, name, id)
+                                    .filter(_ -> running.contains(id))
+                                    .orElseThrow(() -> new IOException("it was deleted meanwhile"))
+                                    .completed()));
+        } finally {
+            abandon(id);
+        }
+    }
+
+    /// Ends a command. Its volume is deleted soon, unless it is complete. Does not block.
+    void abandon(String id) {
+        running.remove(id);
+        cleaner.wake();
+    }
+
+    /// Ends a command, and deletes its volume at once if etcd allows that, so that the name is free.
+    void discard(String id) throws InterruptedException {
+        abandon(id);
+        try {
+            Duration _ = deleteAbandoned();
+        } catch (IOException _) {
+            // The cleaner repeats it.
+        }
+    }
+
+    private Duration deleteAbandoned() throws IOException, InterruptedException {
+        ClusterView view = host.store().view();
+        if (view.isCurrent()
+                && host.isMember(view)
+                && !abandoned(view).changes().isEmpty()) {
+            ClusterView _ = host.store().update(this::abandoned);
+        }
+        return Loop.UNTIL_WOKEN;
+    }
+
+    private CatalogEdit abandoned(ClusterView view) {
+        CatalogEdit edit = new CatalogEdit();
+        view.catalog().volumes().values().stream()
+                .filter(it ->
+                        it.origin() != null && it.origin().host().equals(host.name()) && !running.contains(it.id()))
+                .findFirst()
+                .ifPresent(edit::delete);
+        return edit;
+    }
+
+    @Override
+    public void close() {
+        cleaner.stop();
+    }
+}

@@ -1,0 +1,260 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.plan.ReplicaRules;
+import dev.lockstep.cluster.plan.Step;
+import dev.lockstep.colo.Side;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.colo.node.ReplicaNode;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Brings the volume with one name to its state in the catalog, on this host: it serves the name, starts and stops the
+/// replica, executes the steps of [ReplicaRules], and deletes replicas that are no longer needed.
+///
+/// Apart from [#wake], [#report] and [#stop], everything runs on the worker's own loop.
+final class VolumeWorker {
+    private static final Duration INTERVAL = Duration.ofSeconds(1);
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private final String name;
+    private final LocalHost host;
+    private final NodeHost nodes;
+    private final Peers peers;
+    private final Supplier<Set<String>> lost;
+    private final LocalReplica replica;
+    private final Loop loop;
+
+    /// The volume that is served under the name; null if there is none.
+    private volatile @Nullable VolumeRecord served;
+
+    private List<Member> attachedMembers = List.of();
+    private volatile boolean idle;
+
+    VolumeWorker(String name, LocalHost host, NodeHost nodes, Peers peers, Supplier<Set<String>> lost) {
+        this.name = name;
+        this.host = host;
+        this.nodes = nodes;
+        this.peers = peers;
+        this.lost = lost;
+        replica = new LocalReplica(name, host, nodes);
+        loop = new Loop(name, this::run);
+    }
+
+    void start() {
+        loop.start();
+    }
+
+    void wake() {
+        idle = false;
+        loop.wake();
+    }
+
+    /// Whether the last run has found nothing to serve or to delete.
+    boolean isIdle() {
+        return idle;
+    }
+
+    void stop() {
+        loop.stop();
+    }
+
+    /// Stops, and waits for the current step.
+    void close() {
+        loop.close();
+    }
+
+    /// Returns this host's report, by the volume's ID; nothing if the volume has no replica and no clients here.
+    Map<String, HostReport.VolumeReport> report() {
+        VolumeRecord volume = served;
+        int clients = volume == null ? 0 : nodes.clients(name);
+        if (volume == null || (clients == 0 && !volume.involves(host.name()))) {
+            return Map.of();
+        }
+        return Map.of(
+                volume.id(),
+                new HostReport.VolumeReport(
+                        clients,
+                        replica.failure(),
+                        loop.fault(),
+                        replica.report().orElse(null)));
+    }
+
+    private Duration run() throws IOException, InterruptedException {
+        ClusterView view = host.store().view();
+        boolean member = host.isMember(view);
+        VolumeRecord volume = member ? view.catalog().volumes().get(name) : null;
+        VolumeRecord before = served;
+        if (before != null && (volume == null || !volume.id().equals(before.id()))) {
+            replica.forget(before);
+            nodes.detach(name);
+            served = null;
+            attachedMembers = List.of();
+        }
+        Duration delay = volume == null ? Loop.UNTIL_WOKEN : serve(view, volume);
+        if (member && view.isCurrent()) {
+            deleteRemains(view);
+        }
+        idle = volume == null;
+        return delay;
+    }
+
+    private Duration serve(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
+        List<Member> members = members(view, volume);
+        if (!members.equals(attachedMembers) && !members.isEmpty()) {
+            nodes.attach(name, members);
+            attachedMembers = members;
+        }
+        served = volume;
+        if (ReplicaRules.runsReplica(view, host.name(), volume)) {
+            Optional<ReplicaNode> node = replica.keepRunning(view, volume, members);
+            if (node.isPresent()) {
+                return advance(view, volume, node.get());
+            }
+            if (replica.failure() != null) {
+                return INTERVAL;
+            }
+        }
+        replica.stop(volume);
+        if (volume.surplus().contains(host.name())) {
+            deleteSurplus(view, volume);
+            return INTERVAL;
+        }
+        return Loop.UNTIL_WOKEN;
+    }
+
+    /// Returns the hosts that may be members. A node's own membership record takes precedence over this list.
+    private static List<Member> members(ClusterView view, VolumeRecord volume) {
+        return Stream.concat(volume.hosts().stream(), volume.surplus().stream().sorted())
+                .flatMap(host -> Stream.ofNullable(view.catalog().hosts().get(host)))
+                .map(HostRecord::toMember)
+                .toList();
+    }
+
+    private Duration advance(ClusterView view, VolumeRecord volume, ReplicaNode node)
+            throws IOException, InterruptedException {
+        if (volume.membershipId() == null) {
+            if (ReplicaRules.founds(view, host.name(), volume)) {
+                found(volume, node);
+            }
+            return INTERVAL;
+        }
+        Optional<NodeFacts> facts = replica.report().map(HostReport.NodeReport::facts);
+        Optional<Step> step = facts.flatMap(it -> ReplicaRules.next(view, lost.get(), host.name(), volume, it));
+        if (step.isEmpty()) {
+            return INTERVAL;
+        }
+        execute(view, step.get(), node);
+        return Duration.ZERO;
+    }
+
+    /// Promotes the first primary of a new volume, and records the ID of its membership record.
+    private void found(VolumeRecord volume, ReplicaNode node) throws IOException, InterruptedException {
+        if (node.membership().isEmpty()) {
+            Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, false);
+        }
+        String id = Objects.requireNonNull(
+                Objects.requireNonNull(node.status().health()).pairId());
+        amend(volume, latest -> latest.withMembershipId(id));
+    }
+
+    private void execute(ClusterView view, Step step, ReplicaNode node) throws IOException, InterruptedException {
+        switch (step) {
+            case Step.Promote() -> {
+                Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, false);
+            }
+            case Step.Grow(long bytes) -> {
+                long _ = node.grow("", bytes);
+            }
+            case Step.AddMember(String other) -> {
+                node.addMember(Objects.requireNonNull(view.catalog().hosts().get(other))
+                        .toMember());
+                LOG.info("{}: copying to {}", name, other);
+            }
+            case Step.RemoveMember(String other) -> {
+                // The rules have decided on the redundancy that remains.
+                node.removeMember(other, true);
+                LOG.info("{}: {} is no longer a member", name, other);
+            }
+            case Step.Switchover(String other) -> node.switchover(other);
+        }
+    }
+
+    private void deleteSurplus(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
+        if (!view.isCurrent()) {
+            return;
+        }
+        if (host.pool().find(volume).isPresent()) {
+            Optional<Membership> recorded =
+                    view.membership(volume).filter(it -> it.inSync().size() >= volume.replicas());
+            if (recorded.isEmpty()) {
+                return;
+            }
+            Optional<HostReport.NodeReport> primary = HostReport.primary(
+                    peers.reports(view, volume, recorded.get().primary()::equals)
+                            .values(),
+                    volume);
+            ClusterView latest = host.store().refresh();
+            if (primary.isEmpty()
+                    || !volume.equals(latest.catalog().volumes().get(name))
+                    || !ReplicaRules.mayDelete(
+                            latest, host.name(), volume, primary.get().facts())) {
+                return;
+            }
+            LOG.info(
+                    "{}: deleting the surplus replica; {} are in sync",
+                    name,
+                    String.join(", ", primary.get().facts().inSync()));
+        }
+        host.pool().delete(volume);
+        amend(volume, latest -> latest.withoutSurplus(host.name()));
+    }
+
+    /// Deletes the replicas of deleted volumes with this name.
+    private void deleteRemains(ClusterView view) throws IOException, InterruptedException {
+        for (VolumeRecord tombstone : view.catalog().tombstones().values()) {
+            if (tombstone.name().equals(name) && tombstone.involves(host.name())) {
+                host.pool().delete(tombstone);
+                ClusterView after = host.store().update(latest -> {
+                    VolumeRecord left = latest.catalog().tombstones().get(tombstone.id());
+                    return left == null
+                            ? new CatalogEdit()
+                            : new CatalogEdit().putTombstone(left.withoutSurplus(host.name()));
+                });
+                if (tombstone.membershipId() != null
+                        && !after.catalog().tombstones().containsKey(tombstone.id())) {
+                    host.store().deleteMembership(tombstone.membershipId());
+                }
+            }
+        }
+    }
+
+    /// Changes a volume's record, unless the volume has been deleted.
+    private void amend(VolumeRecord volume, UnaryOperator<VolumeRecord> change)
+            throws IOException, InterruptedException {
+        ClusterView _ = host.store().update(latest -> {
+            CatalogEdit edit = new CatalogEdit();
+            latest.catalog().current(volume).map(change).ifPresent(edit::put);
+            return edit;
+        });
+    }
+}

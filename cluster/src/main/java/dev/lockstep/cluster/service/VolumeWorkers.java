@@ -1,0 +1,129 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.pool.Pool;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Keeps a [VolumeWorker] for each volume name, and wakes those that a change of the view concerns. Thread-safe.
+final class VolumeWorkers implements AutoCloseable {
+    private static final Duration INTERVAL = Duration.ofSeconds(1);
+
+    private final LocalHost host;
+    private final Function<String, VolumeWorker> factory;
+    private final Loop loop = new Loop("volumes", this::dispatch);
+    private final Map<String, VolumeWorker> workers = new ConcurrentHashMap<>();
+
+    /// The view of the last dispatch; null if the host was not a member. Used only by the loop.
+    private @Nullable ClusterView dispatched;
+
+    VolumeWorkers(LocalHost host, Function<String, VolumeWorker> factory) {
+        this.host = host;
+        this.factory = factory;
+    }
+
+    void start() {
+        host.store().onChange(loop::wake);
+        loop.start();
+    }
+
+    private Duration dispatch() {
+        ClusterView view = host.store().view();
+        ClusterView before = dispatched;
+        dispatched = host.isMember(view) ? view : null;
+        if (dispatched == null) {
+            workers.values().forEach(VolumeWorker::wake);
+            return INTERVAL;
+        }
+        Catalog catalog = view.catalog();
+        Set<String> deleted = catalog.tombstones().values().stream()
+                .filter(tombstone -> tombstone.involves(host.name()))
+                .map(VolumeRecord::name)
+                .collect(Collectors.toSet());
+        for (String name : Stream.concat(catalog.volumes().keySet().stream(), deleted.stream())
+                .toList()) {
+            if (!workers.containsKey(name)) {
+                VolumeWorker worker = factory.apply(name);
+                workers.put(name, worker);
+                worker.start();
+            }
+        }
+        boolean all = before == null
+                || before.isCurrent() != view.isCurrent()
+                || !before.catalog().hosts().equals(catalog.hosts());
+        workers.forEach((name, worker) -> {
+            if (all || before == null || deleted.contains(name) || differs(before, view, name)) {
+                worker.wake();
+            } else if (worker.isIdle() && !catalog.volumes().containsKey(name)) {
+                worker.close();
+                workers.remove(name);
+            }
+        });
+        return INTERVAL;
+    }
+
+    private static boolean differs(ClusterView before, ClusterView now, String name) {
+        VolumeRecord volume = now.catalog().volumes().get(name);
+        return !Objects.equals(volume, before.catalog().volumes().get(name))
+                || (volume != null && !now.membership(volume).equals(before.membership(volume)));
+    }
+
+    /// Returns this host's report.
+    ///
+    /// @param volume the only volume to report on; null for all, and for the replicas that the catalog lacks
+    HostReport report(@Nullable String volume) {
+        Map<String, HostReport.VolumeReport> volumes = new HashMap<>();
+        (volume == null ? workers.values().stream() : Stream.ofNullable(workers.get(volume)))
+                .forEach(worker -> volumes.putAll(worker.report()));
+        Pool.Space space = host.space();
+        return new HostReport(
+                space.totalBytes(),
+                space.freeBytes(),
+                host.poolFault(),
+                volumes,
+                volume == null ? orphans() : List.of());
+    }
+
+    private List<String> orphans() {
+        Catalog before = host.store().view().catalog();
+        Map<String, String> replicas;
+        try {
+            replicas = new TreeMap<>(host.pool().list());
+        } catch (IOException _) {
+            // The report has the pool's fault.
+            return List.of();
+        }
+        // A replica may have been created or deleted during the listing.
+        Stream.of(before, host.store().view().catalog())
+                .flatMap(it -> Stream.concat(it.volumes().values().stream(), it.tombstones().values().stream()))
+                .filter(it -> it.involves(host.name()))
+                .forEach(it -> replicas.remove(it.id()));
+        return List.copyOf(replicas.values());
+    }
+
+    /// Ends the workers without waiting for their current steps.
+    void stop() {
+        loop.close();
+        workers.values().forEach(VolumeWorker::stop);
+    }
+
+    /// Ends the workers, and waits for their current steps.
+    @Override
+    public void close() {
+        stop();
+        workers.values().forEach(VolumeWorker::close);
+    }
+}

@@ -1,0 +1,215 @@
+package dev.lockstep.cluster.plan;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import java.util.List;
+import java.util.Objects;
+import java.util.Random;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+
+/// Random histories of a cluster. [SimulatedCluster] checks at each step that no needed copy is deleted and that a
+/// volume has one primary; each history must converge once its faults end.
+class PlannerSimulationTest {
+    private static final int STEPS = 80;
+
+    @Test
+    void small_clusters_survive_faults_and_commands() {
+        simulate(Rounds.of(10), 0);
+    }
+
+    @Test
+    @Slow
+    void many_small_clusters_survive_faults_and_commands() {
+        simulate(Rounds.of(200), 1_000_000);
+    }
+
+    private static void simulate(int histories, long firstSeed) {
+        int deleted = 0;
+        int stale = 0;
+        for (int history = 0; history < histories; history++) {
+            long seed = Seeds.get() + firstSeed + history;
+            SimulatedCluster cluster = new SimulatedCluster(seed, 8, history % 4);
+            try {
+                run(cluster);
+            } catch (AssertionError | IllegalArgumentException e) {
+                throw new AssertionError("history %d: %s".formatted(history, e.getMessage()), e);
+            }
+            deleted += cluster.deletedReplicas;
+            stale += cluster.staleEdits;
+        }
+        assertTrue(deleted > histories && stale > histories, "the histories are too tame");
+    }
+
+    private static void run(SimulatedCluster cluster) {
+        for (int step = 0; step < STEPS; step++) {
+            disturb(cluster);
+            cluster.round();
+        }
+        // Enough hosts remain for five replicas. One that is down stays down, unless it has the only current copy.
+        String spare = cluster.anyHost();
+        for (String host : cluster.hosts) {
+            boolean needed = cluster.catalog.volumes().values().stream()
+                    .map(cluster::nodes)
+                    .anyMatch(nodes -> nodes.record == null
+                            || nodes.record.inSync().stream()
+                                    .allMatch(it ->
+                                            it.equals(host) || cluster.view().isRemoved(it)));
+            if (!host.equals(spare) || needed) {
+                cluster.start(host);
+            }
+            if (!host.equals(spare)) {
+                setMode(cluster, host, HostRecord.Mode.ACTIVE);
+            }
+        }
+        int _ = cluster.settle(200);
+        cluster.assertConverged();
+    }
+
+    private static void disturb(SimulatedCluster cluster) {
+        Random random = cluster.random;
+        String host = cluster.anyHost();
+        List<VolumeRecord> complete = cluster.catalog.volumes().values().stream()
+                .filter(it -> it.origin() == null)
+                .toList();
+        switch (random.nextInt(12)) {
+            case 0, 1 -> cluster.stop(host);
+            case 2, 3, 4, 5 -> cluster.start(host);
+            case 6, 7 -> cluster.create(host, 1, 1 + random.nextInt(VolumeRecord.REPLICAS_MAX));
+            case 8 ->
+                setMode(
+                        cluster,
+                        host,
+                        List.of(HostRecord.Mode.ACTIVE, HostRecord.Mode.DRAINED, HostRecord.Mode.EVACUATED)
+                                .get(random.nextInt(3)));
+            case 9 -> {
+                if (cluster.catalog.presentHosts().size() == cluster.hosts.size()
+                        && Maintenance.removalObstacle(cluster.view(), host, false)
+                                .isEmpty()) {
+                    setMode(cluster, host, HostRecord.Mode.REMOVED);
+                }
+            }
+            default -> {
+                if (!complete.isEmpty()) {
+                    VolumeRecord volume = complete.get(random.nextInt(complete.size()));
+                    cluster.catalog = cluster.catalog.with(new CatalogEdit()
+                            .put(
+                                    random.nextBoolean()
+                                                    || volume.hosts().contains(host)
+                                                    || volume.hosts().isEmpty()
+                                            ? volume.withReplicas(1 + random.nextInt(VolumeRecord.REPLICAS_MAX))
+                                            : volume.withHosts(Stream.concat(
+                                                            volume.hosts().stream()
+                                                                    .skip(1),
+                                                            Stream.of(host))
+                                                    .toList())));
+                }
+            }
+        }
+    }
+
+    private static void setMode(SimulatedCluster cluster, String host, HostRecord.Mode mode) {
+        if (!cluster.view().isRemoved(host)) {
+            cluster.catalog = cluster.catalog.with(new CatalogEdit()
+                    .put(Objects.requireNonNull(cluster.catalog.hosts().get(host))
+                            .withMode(mode)));
+        }
+    }
+
+    @Test
+    @Slow
+    void a_hundred_hosts_with_ten_thousand_volumes_heal() {
+        SimulatedCluster cluster = new SimulatedCluster(Seeds.get(), 100, 5);
+        cluster.create("h000", 10_000, 3);
+        int _ = cluster.settle(20);
+        cluster.assertConverged();
+
+        cluster.unreliable = true;
+        List<String> dead = List.of("h007", "h013", "h042");
+        dead.forEach(cluster::stop);
+        for (int round = 0; round < 5; round++) {
+            cluster.round();
+        }
+        cluster.start("h042");
+        int _ = cluster.settle(100);
+
+        cluster.assertConverged();
+        assertEquals(10_000, cluster.catalog.volumes().size());
+        Placement placement = new Placement(cluster.view());
+        for (VolumeRecord volume : cluster.catalog.volumes().values()) {
+            assertTrue(
+                    volume.hosts().stream().allMatch(host -> placement.neighbours(host, volume.hosts()) == 0),
+                    volume::toString);
+        }
+        assertTrue(
+                cluster.hosts.stream().allMatch(host -> placement.provisionedBytes(host) >> 30 < 340),
+                "the load is uneven");
+    }
+
+    @Test
+    void a_short_absence_starts_no_rebuild() {
+        SimulatedCluster cluster = settled(4, 6);
+        Catalog before = cluster.catalog;
+        cluster.stop("h001");
+        cluster.round();
+        cluster.round();
+        cluster.start("h001");
+        int _ = cluster.settle(20);
+        assertEquals(before.volumes(), cluster.catalog.volumes());
+    }
+
+    @Test
+    void the_volumes_with_the_fewest_copies_are_rebuilt_first_and_few_at_a_time() {
+        SimulatedCluster cluster = settled(6, 40);
+        VolumeRecord last = cluster.catalog.volumes().lastEntry().getValue();
+        String survivor = Objects.requireNonNull(cluster.nodes(last).record).primary();
+        Set<String> lost =
+                last.hosts().stream().filter(host -> !host.equals(survivor)).collect(Collectors.toSet());
+        lost.forEach(cluster::stop);
+        cluster.round();
+
+        ClusterView view = cluster.view();
+        Catalog next = view.catalog().with(Planner.plan(view, lost));
+
+        List<VolumeRecord> changed = next.volumes().values().stream()
+                .filter(it -> !it.surplus().isEmpty())
+                .toList();
+        // Four hosts remain, and each takes part in two copies.
+        assertTrue(!changed.isEmpty() && changed.size() <= 4, changed::toString);
+        List<VolumeRecord> fromSurvivor = changed.stream()
+                .filter(it -> view.membership(it).orElseThrow().primary().equals(survivor))
+                .toList();
+        assertFalse(fromSurvivor.isEmpty());
+        assertTrue(fromSurvivor.stream().allMatch(it -> lost.stream().allMatch(it::involves)), fromSurvivor::toString);
+    }
+
+    @Test
+    void a_view_that_is_not_current_changes_nothing() {
+        SimulatedCluster cluster = settled(4, 3);
+        ClusterView view = cluster.view();
+        ClusterView outdated =
+                new ClusterView(view.catalog(), view.online(), view.memberships(), "etcd is unavailable");
+        assertFalse(Planner.plan(view, Set.of("h000")).changes().isEmpty());
+        assertTrue(Planner.plan(outdated, Set.of("h000")).changes().isEmpty());
+    }
+
+    private static SimulatedCluster settled(int hosts, int volumes) {
+        SimulatedCluster cluster = new SimulatedCluster(Seeds.get(), hosts, 0);
+        cluster.create("h000", volumes, 3);
+        int _ = cluster.settle(20);
+        cluster.assertConverged();
+        return cluster;
+    }
+}

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.plan;
+
+import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.pool;
+
+import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,199 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.SIZE;
+import static dev.lockstep.it.TestCluster.assertRejected;
+import static dev.lockstep.it.TestCluster.assertWritten;
+import static dev.lockstep.it.TestCluster.members;
+import static dev.lockstep.it.TestCluster.write;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// A cluster that loses hosts, pools, etcd and the data of etcd.
+@NeedsPeers
+class ClusterFaultsIT {
+    @TempDir
+    Path directory;
+
+    @Test
+    void a_lost_host_is_replaced_under_a_client_and_deletes_its_replica_when_it_returns() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            String lost = Objects.requireNonNull(
+                    cluster.on("a").create("vm1", SIZE, 3).primary());
+            cluster.join(cluster.configure("d", 0, "key", cluster.etcd.arbiterOptions()));
+            cluster.on("d").setReplaceAfter(Duration.ofSeconds(1));
+            try (RemoteDevice disk = cluster.open("d", "vm1")) {
+                write(disk, 1);
+                cluster.crash(lost);
+                write(disk, 2);
+                Set<String> healed = members(cluster.awaitVolume(
+                        "d", "vm1", it -> it.settled() && !members(it).contains(lost)));
+                assertTrue(cluster.stored("vm1").contains(lost));
+
+                ClusterService _ = cluster.start(lost);
+                cluster.awaitStored("vm1", healed);
+                assertWritten(disk, 1, 2);
+            }
+            try (RemoteDevice disk = cluster.open(lost, "vm1")) {
+                assertWritten(disk, 1, 2);
+            }
+        }
+    }
+
+    @Test
+    void hosts_are_drained_and_removed_without_losing_redundancy() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            VolumeStatus created = cluster.on("a").create("vm1", SIZE, 0);
+            String first = Objects.requireNonNull(created.primary());
+            String second = first.equals("a") ? "b" : "a";
+            ClusterClient client = cluster.on(second);
+            try (RemoteDevice disk = cluster.open(second, "vm1")) {
+                write(disk, 1);
+                client.drain(first, false, false);
+                VolumeStatus _ = cluster.awaitVolume(second, "vm1", it -> it.settled() && second.equals(it.primary()));
+                assertRejected("would have 0 of its 2 replicas", () -> client.drain(second, false, false));
+                assertRejected("no host can take its replica", () -> client.drain(first, true, false));
+                assertRejected("it has a replica of the volume vm1", () -> client.remove(first, false));
+
+                cluster.join(cluster.configure("c", SIZE, "key", cluster.etcd.arbiterOptions()));
+                client.drain(first, true, false);
+                cluster.awaitStored("vm1", Set.of(second, "c"));
+                client.remove(first, false);
+                assertRejected("c has only 0 MiB of its capacity left", () -> client.create("vm2", SIZE, 2));
+                cluster.awaitAttention(first, "it has been removed");
+
+                cluster.stop("c");
+                write(disk, 2);
+                assertRejected("only current copy", () -> client.remove(second, true));
+                client.remove("c", true);
+                VolumeStatus _ =
+                        cluster.awaitVolume(second, "vm1", it -> members(it).equals(Set.of(second)));
+                cluster.awaitAttention(second, "no host can take a new replica");
+                assertWritten(disk, 1, 2);
+            }
+        }
+    }
+
+    @Test
+    void a_missing_pool_is_reported_and_a_new_one_is_filled() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 2);
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                write(disk, 1);
+            }
+            cluster.stop("b");
+            Files.move(cluster.pool("b"), directory.resolve("broken"));
+            Files.createDirectory(cluster.pool("b"));
+            ClusterService _ = cluster.start("b");
+            cluster.awaitAttention("a", "is missing");
+            assertEquals(Set.of("a"), cluster.stored("vm1"));
+            try (RemoteDevice disk = cluster.open("b", "vm1")) {
+                write(disk, 2);
+            }
+
+            cluster.stop("b");
+            cluster.join(cluster.config("b"));
+            cluster.awaitHealthy("a");
+            cluster.stop("a");
+            try (RemoteDevice disk = cluster.open("b", "vm1")) {
+                assertWritten(disk, 1, 2);
+            }
+        }
+    }
+
+    @Test
+    void volumes_are_served_without_etcd_also_by_a_host_that_restarts() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            VolumeStatus created = cluster.on("a").create("vm1", SIZE, 2);
+            String other = Stream.of("a", "b", "c")
+                    .filter(host -> !members(created).contains(host))
+                    .findFirst()
+                    .orElseThrow();
+            String secondary = members(created).stream()
+                    .filter(host -> !host.equals(created.primary()))
+                    .findFirst()
+                    .orElseThrow();
+            cluster.awaitHealthy(other);
+            long revision = revision(cluster);
+            await().during(Duration.ofMillis(2200))
+                    .atMost(Duration.ofMinutes(1))
+                    .pollInterval(Duration.ofMillis(700))
+                    .until(() -> revision(cluster) == revision);
+
+            cluster.etcd.close();
+            for (String host : List.of(other, secondary)) {
+                cluster.stop(host);
+                ClusterService _ = cluster.start(host);
+            }
+            try (RemoteDevice disk = cluster.open(other, "vm1")) {
+                write(disk, 1);
+                assertWritten(disk, 1);
+            }
+            cluster.awaitAttention(other, "etcd is unavailable");
+            assertRejected("etcd is unavailable", () -> cluster.on(other).delete("vm1"));
+
+            cluster.etcd.restart();
+            cluster.awaitHealthy(other);
+        }
+    }
+
+    private static long revision(TestCluster cluster) throws IOException {
+        return Json.parse(cluster.etcd.control("get x -w json"))
+                .path("header")
+                .path("revision")
+                .asLong();
+    }
+
+    @Test
+    void an_older_or_empty_etcd_deletes_nothing_and_is_recovered() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            Path snapshot = directory.resolve("snapshot");
+            // The snapshot has the first volume as an unfinished import, and lacks the second.
+            VolumeStatus _ =
+                    cluster.on("a").create("vm1", SIZE, 2, _ -> cluster.etcd.control("snapshot save " + snapshot));
+            VolumeStatus _ = cluster.on("a").create("vm2", SIZE, 2);
+            assertFalse(cluster.on("b").recover(false).restored());
+            try (RemoteDevice disk = cluster.open("b", "vm2")) {
+                write(disk, 1);
+                cluster.etcd.restore(snapshot);
+                cluster.awaitAttention("a", "run `lockstep cluster recover`");
+                assertRejected("etcd has lost data", () -> cluster.on("a").create("vm3", SIZE, 2));
+                write(disk, 2);
+                assertEquals(
+                        new ClusterClient.Recovery(true, 2, 2), cluster.on("b").recover(false));
+                cluster.awaitHealthy("a");
+            }
+
+            cluster.crash("a");
+            cluster.crash("b");
+            String _ = cluster.etcd.control("del lockstep/ --prefix");
+            ClusterService _ = cluster.start("a");
+            assertRejected("no response from b", () -> cluster.on("a").recover(false));
+            ClusterService _ = cluster.start("b");
+            assertEquals(new ClusterClient.Recovery(true, 2, 2), cluster.on("a").recover(false));
+            cluster.awaitHealthy("b");
+            try (RemoteDevice disk = cluster.open("a", "vm2")) {
+                assertWritten(disk, 1, 2);
+            }
+            assertEquals(Set.of("a", "b"), cluster.stored("vm1"));
+        }
+    }
+}

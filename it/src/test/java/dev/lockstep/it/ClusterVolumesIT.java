@@ -1,0 +1,285 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.SIZE;
+import static dev.lockstep.it.TestCluster.assertRejected;
+import static dev.lockstep.it.TestCluster.assertWritten;
+import static dev.lockstep.it.TestCluster.members;
+import static dev.lockstep.it.TestCluster.write;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.cluster.service.ClusterSetup;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.node.NodeOptions;
+import dev.lockstep.colo.node.ReplicaNode;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.function.Function;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestInstance;
+import org.junit.jupiter.api.io.TempDir;
+
+/// The commands on volumes, and bad input for them, in one cluster of four hosts.
+@NeedsPeers
+@TestInstance(TestInstance.Lifecycle.PER_CLASS)
+@SuppressWarnings("NullAway.Init")
+class ClusterVolumesIT {
+    private static final Set<String> HOSTS = Set.of("a", "b", "c", "d");
+
+    private Path directory;
+    private TestCluster cluster;
+
+    @BeforeAll
+    void start(@TempDir Path shared) throws Exception {
+        directory = shared;
+        cluster = new TestCluster(directory, "a", "b", "c", "d");
+    }
+
+    @AfterAll
+    void stop() {
+        cluster.close();
+    }
+
+    private static String outside(VolumeStatus volume) {
+        return HOSTS.stream()
+                .filter(host -> !members(volume).contains(host))
+                .sorted()
+                .findFirst()
+                .orElseThrow();
+    }
+
+    @Test
+    void every_host_serves_a_new_volume_and_a_delete_leaves_nothing() throws Exception {
+        VolumeStatus created = cluster.on("b").create("plain", SIZE, 0);
+        assertEquals(3, created.inSync(), created::toString);
+        assertTrue(created.settled());
+        assertEquals(members(created), cluster.stored("plain"));
+        try (RemoteDevice disk = cluster.open(outside(created), "plain")) {
+            write(disk, 1);
+            assertRejected(
+                    "it has clients on " + outside(created),
+                    () -> cluster.on("a").delete("plain"));
+        }
+        for (String host : HOSTS) {
+            try (RemoteDevice disk = cluster.open(host, "plain")) {
+                assertWritten(disk, 1);
+            }
+        }
+        assertEquals(
+                0,
+                cluster.on(outside(created))
+                        .verify("plain", 0, false)
+                        .path("differing")
+                        .size());
+
+        cluster.on("a").delete("plain");
+        assertEquals(Set.of(), cluster.stored("plain"));
+        assertRejected("there is no volume 'plain'", () -> cluster.on("c").volume("plain"));
+
+        assertNotEquals(created.id(), cluster.on("d").create("plain", SIZE, 2).id());
+        try (RemoteDevice disk = cluster.open("d", "plain")) {
+            ByteBuffer block = ByteBuffer.allocate(4096);
+            disk.read(4096, block);
+            assertEquals(ByteBuffer.allocate(4096), block.clear());
+        }
+    }
+
+    @Test
+    void replicas_are_added_moved_and_removed_under_a_client() throws Exception {
+        ClusterClient client = cluster.on("a");
+        String first = Objects.requireNonNull(client.create("moving", SIZE, 1).primary());
+        try (RemoteDevice disk = cluster.open(first, "moving")) {
+            write(disk, 1);
+            VolumeStatus _ = client.setReplicas("moving", 3);
+            String to = outside(cluster.awaitVolume("a", "moving", VolumeStatus::settled));
+            write(disk, 2);
+
+            VolumeStatus _ = client.move("moving", first, to);
+            Set<String> moved = members(cluster.awaitVolume("a", "moving", VolumeStatus::settled));
+            assertTrue(moved.contains(to) && !moved.contains(first), moved::toString);
+            cluster.awaitStored("moving", moved);
+            write(disk, 3);
+
+            VolumeStatus _ = client.setReplicas("moving", 1);
+            cluster.awaitStored("moving", members(cluster.awaitVolume("a", "moving", VolumeStatus::settled)));
+            assertWritten(disk, 1, 2, 3);
+        }
+        assertEquals(2 * SIZE, client.resize("moving", 2 * SIZE).sizeBytes());
+    }
+
+    @Test
+    void a_volume_grows_on_all_hosts() throws Exception {
+        VolumeStatus created = cluster.on("a").create("growing", SIZE, 3);
+        assertTrue(cluster.on("b").resize("growing", 2 * SIZE).settled());
+        try (RemoteDevice disk = cluster.open(outside(created), "growing")) {
+            assertEquals(2 * SIZE, disk.size());
+            write(disk, 4000);
+        }
+        assertRejected("cannot shrink", () -> cluster.on("a").resize("growing", SIZE));
+        assertRejected("free in its pool", () -> cluster.on("a").resize("growing", 1L << 60));
+    }
+
+    @Test
+    void bad_requests_are_rejected_and_leave_nothing() throws Exception {
+        ClusterClient client = cluster.on("c");
+        for (String name : List.of("", "../x", "a/b", "-rf", "a b", "a\nb", "<b>", "é", "x".repeat(32))) {
+            assertRejected("must be 1 to 31 letters", () -> client.create(name, SIZE, 2));
+            assertRejected("there is no volume", () -> client.delete(name));
+            assertRejected("there is no host", () -> client.drain(name, false, false));
+        }
+        assertRejected("it needs 5 hosts", () -> client.create("bad", SIZE, 5));
+        assertRejected("between 1 and 5", () -> client.create("bad", SIZE, -1));
+        assertRejected("multiple of 512", () -> client.create("bad", 1000, 2));
+        assertRejected("free in its pool", () -> client.create("bad", 1L << 60, 2));
+        assertRejected("between 1 second", () -> client.setReplaceAfter(Duration.ZERO));
+        assertRejected("there is no volume", () -> client.volume("bad"));
+        assertEquals(Set.of(), cluster.stored("bad"));
+    }
+
+    @Test
+    void of_concurrent_creates_with_one_name_one_succeeds() throws Exception {
+        List<String> outcomes = new CopyOnWriteArrayList<>();
+        try (ExecutorService commands = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (Future<Boolean> done : commands.invokeAll(HOSTS.stream()
+                    .<Callable<Boolean>>map(host -> () -> {
+                        try {
+                            return outcomes.add(cluster.on(host)
+                                    .create("raced", SIZE, 2)
+                                    .health()
+                                    .toString());
+                        } catch (IOException e) {
+                            return outcomes.add(e.getMessage());
+                        }
+                    })
+                    .toList())) {
+                assertTrue(done.get());
+            }
+        }
+        String taken = "cannot create the volume 'raced': a volume with that name exists; choose another name";
+        assertEquals(
+                List.of(taken, taken, taken, "healthy"),
+                outcomes.stream().sorted().toList());
+        assertEquals(2, cluster.stored("raced").size());
+    }
+
+    @Test
+    void an_import_is_complete_or_leaves_nothing() throws Exception {
+        Address control = Objects.requireNonNull(cluster.config("a").control());
+        try (ClusterClient client = ClusterClient.connect(control, PairTls.NONE)) {
+            assertRejected(
+                    "unreadable",
+                    () -> client.create("imported", SIZE, 2, _ -> {
+                        throw new IOException("unreadable");
+                    }));
+            // The connection then ends, as when the command is killed.
+            JsonNode _ = client.execute(
+                    "volume-create",
+                    Json.object().put("name", "imported").put("size", SIZE).put("import", true));
+        }
+        await().atMost(Duration.ofMinutes(1))
+                .until(() ->
+                        !cluster.service("b").store().view().catalog().volumes().containsKey("imported"));
+        cluster.awaitStored("imported", Set.of());
+        try (ClusterClient client = ClusterClient.connect(control, PairTls.NONE)) {
+            VolumeStatus _ = client.create("imported", SIZE, 2, export -> {
+                try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
+                    write(disk, 7);
+                }
+            });
+        }
+        try (RemoteDevice disk = cluster.open("d", "imported")) {
+            assertWritten(disk, 7);
+        }
+    }
+
+    @Test
+    void a_stopped_pair_is_adopted_in_place() throws Exception {
+        List<ClusterClient.PairDisk> disks = List.of(
+                new ClusterClient.PairDisk("a", directory.resolve("old-a.raw").toString(), null),
+                new ClusterClient.PairDisk("b", directory.resolve("old-b.raw").toString(), null));
+        try (ReplicaNode secondary = pairNode("a", "b");
+                ReplicaNode primary = pairNode("b", "a")) {
+            await().atMost(Duration.ofMinutes(1))
+                    .ignoreExceptions()
+                    .until(() -> primary.failover(FailoverTo.LATEST, false) != null);
+            await().atMost(Duration.ofMinutes(1)).until(() -> secondary.status().state() == State.RUNNING);
+            try (RemoteDevice disk =
+                    RemoteDevice.open(RemoteOptions.of(primary.guestExports().getFirst()))) {
+                write(disk, 9);
+            }
+            assertRejected("stop the pair first", () -> cluster.on("c").adopt("adopted", disks));
+        }
+        VolumeStatus _ = cluster.on("c").adopt("adopted", disks);
+        assertEquals(Set.of("a", "b"), members(cluster.awaitVolume("c", "adopted", VolumeStatus::settled)));
+        try (RemoteDevice disk = cluster.open("c", "adopted")) {
+            assertWritten(disk, 9);
+            write(disk, 10);
+        }
+        assertRejected("stop the pair first", () -> cluster.on("c").adopt("twice", disks));
+        cluster.on("c").delete("adopted");
+        for (ClusterClient.PairDisk disk : disks) {
+            assertEquals(10, Files.readAllBytes(Path.of(disk.path()))[10 * 4096]);
+        }
+    }
+
+    private ReplicaNode pairNode(String name, String peer) throws Exception {
+        Function<String, Address> socket = file -> new Address.Unix(directory.resolve("old-" + file));
+        Path image = Files.write(directory.resolve("old-" + name + ".raw"), new byte[(int) SIZE]);
+        return ReplicaNode.start(NodeOptions.builder("old", Disks.lone(image, "raw"))
+                .export(socket.apply(name + ".nbd"))
+                .listen(socket.apply(name + ".link"))
+                .monitor(socket.apply(name + ".qmp"))
+                .peer(socket.apply(peer + ".link"), socket.apply(peer + ".qmp"))
+                .heartbeatTimeout(Duration.ofSeconds(20))
+                .build());
+    }
+
+    @Test
+    void a_host_with_another_key_or_a_taken_name_cannot_join() throws Exception {
+        ArbiterOptions etcd = cluster.etcd.arbiterOptions();
+        assertTrue(ClusterSetup.check(cluster.configure("e", 0, "key", etcd)).isPresent());
+        assertRejected(
+                "that name belongs to the host at", () -> ClusterSetup.check(cluster.configure("a", 0, "key", etcd)));
+        HostConfig stranger = cluster.configure("e", 0, "other key", etcd);
+        assertRejected("its key is not that of the cluster", () -> ClusterSetup.check(stranger));
+        ClusterSetup.prepare(stranger);
+        try (ClusterService service = ClusterService.start(stranger)) {
+            await().atMost(Duration.ofMinutes(1))
+                    .until(() ->
+                            String.valueOf(service.client().status().fault()).contains("its key is not"));
+            assertRejected("its key is not", () -> service.client().create("foreign", SIZE, 1));
+            assertEquals(Set.of(), service.nodeHost().volumes());
+        }
+        assertEquals(
+                HOSTS, cluster.service("a").store().view().catalog().hosts().keySet());
+    }
+}

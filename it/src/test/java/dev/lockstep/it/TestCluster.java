@@ -1,0 +1,198 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Ports;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.cluster.service.ClusterSetup;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Predicate;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.function.Executable;
+
+/// An etcd and the services of several hosts, which run in this JVM.
+final class TestCluster implements AutoCloseable {
+    static final long SIZE = 8 << 20;
+    private static final Duration TIMEOUT = Duration.ofSeconds(90);
+    private static final int BLOCK_BYTES = 4096;
+
+    final Etcd etcd;
+    private final Path directory;
+    private final Map<String, HostConfig> configs = new TreeMap<>();
+    private final Map<String, ClusterService> services = new TreeMap<>();
+
+    /// Starts hosts with these names.
+    TestCluster(Path directory, String... hosts) throws Exception {
+        this.directory = directory;
+        etcd = new Etcd(directory);
+        for (String host : hosts) {
+            join(configure(host, 0, "key", etcd.arbiterOptions()));
+        }
+    }
+
+    /// Returns the configuration of a host with new addresses.
+    HostConfig configure(String host, long capacityBytes, String credential, ArbiterOptions arbiter) {
+        return new HostConfig(
+                host,
+                "",
+                pool(host),
+                capacityBytes,
+                new Address.Unix(directory.resolve(host + ".nbd")),
+                new Address.Tcp("127.0.0.1", Ports.free()),
+                new Address.Tcp("127.0.0.1", Ports.free()),
+                new Address.Unix(directory.resolve(host + ".control")),
+                arbiter,
+                PairTls.NONE,
+                false,
+                credential,
+                Duration.ofSeconds(2),
+                Duration.ofMinutes(10));
+    }
+
+    void join(HostConfig config) throws Exception {
+        ClusterSetup.prepare(config);
+        configs.put(config.name(), config);
+        start(config.name()).awaitRegistered(TIMEOUT);
+        services.keySet()
+                .forEach(host -> await().atMost(TIMEOUT)
+                        .until(() -> service(host).store().view().online().containsKey(config.name())));
+    }
+
+    ClusterService start(String host) throws Exception {
+        ClusterService service = ClusterService.start(config(host));
+        services.put(host, service);
+        return service;
+    }
+
+    void crash(String host) {
+        Objects.requireNonNull(services.remove(host)).crash();
+    }
+
+    void stop(String host) throws IOException {
+        Objects.requireNonNull(services.remove(host)).close();
+    }
+
+    HostConfig config(String host) {
+        return Objects.requireNonNull(configs.get(host));
+    }
+
+    ClusterService service(String host) {
+        return Objects.requireNonNull(services.get(host));
+    }
+
+    ClusterClient on(String host) {
+        return service(host).client();
+    }
+
+    Path pool(String host) {
+        return directory.resolve("pool-" + host);
+    }
+
+    /// Returns the hosts whose pools have a replica of a volume.
+    Set<String> stored(String volume) throws IOException {
+        Set<String> found = new TreeSet<>();
+        for (String host : configs.keySet()) {
+            try (Stream<Path> files = Files.list(pool(host))) {
+                files.filter(file -> file.getFileName().toString().startsWith(volume + "@"))
+                        .forEach(_ -> found.add(host));
+            }
+        }
+        return found;
+    }
+
+    static Set<String> members(VolumeStatus status) {
+        return status.members().stream().map(VolumeStatus.Replica::host).collect(Collectors.toSet());
+    }
+
+    VolumeStatus awaitVolume(String host, String volume, Predicate<VolumeStatus> condition) {
+        AtomicReference<@Nullable VolumeStatus> last = new AtomicReference<>();
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            VolumeStatus status = on(host).volume(volume);
+            assertTrue(condition.test(status), status::toString);
+            last.set(status);
+        });
+        return Objects.requireNonNull(last.get());
+    }
+
+    void awaitStored(String volume, Set<String> hosts) {
+        await().atMost(TIMEOUT).untilAsserted(() -> assertEquals(hosts, stored(volume)));
+    }
+
+    /// Waits until a host's status has a message that contains a text.
+    void awaitAttention(String host, String text) {
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            List<String> attention = on(host).status().attention();
+            assertTrue(attention.stream().anyMatch(it -> it.contains(text)), attention::toString);
+        });
+    }
+
+    void awaitHealthy(String host) {
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> assertEquals(List.of(), on(host).status().attention()));
+    }
+
+    RemoteDevice open(String host, String volume) throws Exception {
+        await().atMost(TIMEOUT).until(() -> service(host).nodeHost().awaitServing(volume, Duration.ZERO));
+        return RemoteDevice.open(RemoteOptions.of(new NbdUri(config(host).export(), volume)));
+    }
+
+    /// Fills the block with a number with that number, and flushes it.
+    static void write(BlockDevice disk, int block) throws IOException {
+        disk.write((long) block * BLOCK_BYTES, content(block), Set.of());
+        disk.flush();
+    }
+
+    static void assertWritten(BlockDevice disk, int... blocks) throws IOException {
+        for (int block : blocks) {
+            ByteBuffer found = ByteBuffer.allocate(BLOCK_BYTES);
+            disk.read((long) block * BLOCK_BYTES, found);
+            assertEquals(content(block), found.clear());
+        }
+    }
+
+    private static ByteBuffer content(int block) {
+        byte[] bytes = new byte[BLOCK_BYTES];
+        Arrays.fill(bytes, (byte) block);
+        return ByteBuffer.wrap(bytes);
+    }
+
+    /// Asserts that a command is rejected with a message that contains a text.
+    static void assertRejected(String text, Executable command) {
+        String message = String.valueOf(assertThrows(IOException.class, command).getMessage());
+        assertTrue(message.contains(text), message);
+    }
+
+    @Override
+    public void close() {
+        try (etcd) {
+            services.values().forEach(ClusterService::crash);
+        }
+    }
+}
