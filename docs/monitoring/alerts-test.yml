@@ -92,3 +92,43 @@ tests:
       - {eval_time: 1m, expr: *firing, exp_samples: []}
       - {eval_time: 4m, expr: *firing, exp_samples: [{labels: '{alertname="LockstepMemberNotInSync"}', value: 1}]}
       - {eval_time: 9m, expr: *firing, exp_samples: [{labels: '{alertname="LockstepCopiesDiffer"}', value: 1}]}
+
+  - name: a host of a cluster is cut off, and another is drained and off
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_cluster_available{instance="a"}', values: 1x20}
+      - {series: 'lockstep_cluster_available{instance="b"}', values: 0x20}
+      - {series: 'lockstep_cluster_host_online{instance="a", host="c"}', values: 0x20}
+      - {series: 'lockstep_cluster_host_mode{instance="a", host="c", mode="drained"}', values: 1x20}
+      - {series: 'lockstep_cluster_host_free_bytes{instance="a", host="c"}', values: 0x20}
+      - {series: 'lockstep_cluster_host_capacity_bytes{instance="a", host="c"}', values: 100x20}
+      - {series: 'lockstep_cluster_volume_health{instance="a", volume="vm1", health="degraded"}', values: 1x20}
+      - {series: 'lockstep_cluster_volume_health{instance="b", volume="vm1", health="unavailable"}', values: 1x20}
+      - {series: 'lockstep_cluster_volume_in_sync{instance="a", volume="vm1"}', values: 2x20}
+      - {series: 'lockstep_cluster_volume_replicas{instance="a", volume="vm1"}', values: 3x20}
+      - {series: 'lockstep_cluster_guest_state{instance="a", guest="vm1", state="running"}', values: 1x20}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepClusterUnavailable"}', value: 1}
+          - {labels: '{alertname="LockstepVolumeDegraded"}', value: 1}
+
+  - name: a cluster has lost a host and with it a volume and a guest, and a pool is nearly full
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_cluster_host_online{instance="a", host="a"}', values: 1x10}
+      - {series: 'lockstep_cluster_host_free_bytes{instance="a", host="a"}', values: 5x10}
+      - {series: 'lockstep_cluster_host_capacity_bytes{instance="a", host="a"}', values: 100x10}
+      - {series: 'lockstep_cluster_host_online{instance="a", host="b"}', values: 0x10}
+      - {series: 'lockstep_cluster_host_mode{instance="a", host="b", mode="active"}', values: 1x10}
+      - {series: 'lockstep_cluster_volume_health{instance="a", volume="vm1", health="unavailable"}', values: 1x10}
+      - {series: 'lockstep_cluster_guest_state{instance="a", guest="vm1", state="starting"}', values: 1x10}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepClusterHostOffline"}', value: 1}
+          - {labels: '{alertname="LockstepVolumeUnavailable"}', value: 1}
+          - {labels: '{alertname="LockstepPoolFilling"}', value: 1}
+          - {labels: '{alertname="LockstepGuestFailed"}', value: 1}

@@ -101,3 +101,51 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Replication of {{ $labels.machine }} is lagging or disconnected. `lockstep hub status` shows the cause.'
+
+  # Every host reports the whole cluster. An alert about a volume fires only if no host sees it in a better state.
+  - name: lockstep-cluster
+    rules:
+      - alert: LockstepClusterUnavailable
+        expr: lockstep_cluster_available == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot use etcd, so nothing fails over or is rebuilt there. Run `lockstep cluster status`.'
+
+      - alert: LockstepClusterHostOffline
+        expr: max by (cluster_id, host) (lockstep_cluster_host_online) == 0 and on (cluster_id, host) lockstep_cluster_host_mode{mode="active"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The host {{ $labels.host }} is offline. Start it, or run `lockstep cluster remove`.'
+
+      - alert: LockstepVolumeUnavailable
+        expr: |
+          group by (cluster_id, volume) (lockstep_cluster_volume_health{health="unavailable"})
+          unless group by (cluster_id, volume) (lockstep_cluster_volume_health{health!="unavailable"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The volume {{ $labels.volume }} does not accept writes. `lockstep volume status` shows the cause.'
+
+      - alert: LockstepVolumeDegraded
+        expr: max by (cluster_id, volume) (lockstep_cluster_volume_in_sync) < max by (cluster_id, volume) (lockstep_cluster_volume_replicas)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The volume {{ $labels.volume }} has only {{ $value }} replicas in sync. `lockstep volume status` shows the rebuild, or what prevents it.'
+
+      - alert: LockstepPoolFilling
+        expr: |
+          min by (cluster_id, host) (lockstep_cluster_host_free_bytes / lockstep_cluster_host_capacity_bytes < 0.1 and lockstep_cluster_host_online == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The free space in the pool of {{ $labels.host }} is under 10 % of its capacity. Add space, or move replicas with `lockstep volume move`.'
+
+      - alert: LockstepGuestFailed
+        expr: group by (cluster_id, guest) (lockstep_cluster_guest_state{state!~"running|stopped|migrating"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The guest {{ $labels.guest }} is not in its requested state. `lockstep cluster status` shows the cause.'

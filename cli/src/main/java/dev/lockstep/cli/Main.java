@@ -2,6 +2,8 @@ package dev.lockstep.cli;
 
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
+import dev.lockstep.cli.cluster.ClusterCommand;
+import dev.lockstep.cli.cluster.VolumeCommand;
 import dev.lockstep.cli.colo.ColoCommand;
 import dev.lockstep.cli.common.CalledAs;
 import dev.lockstep.cli.common.Converters;
@@ -48,7 +50,8 @@ import picocli.CommandLine.Spec;
             "  lockstep demo                     demonstrate replication, a crash and a failover",
             "  lockstep nbd -f raw -t disk.raw   serve a disk, as qemu-nbd does",
             "  lockstep copy nbd://a local.raw   copy a disk, as nbdcopy does",
-            "  lockstep help colo                how to run a replicated pair",
+            "  lockstep help cluster             how to run a cluster of three or more hosts",
+            "  lockstep help colo                 how to run a replicated pair",
             "",
             "Errors are printed to standard error, and the exit status is then 1."
         })
@@ -69,8 +72,8 @@ public final class Main implements Callable<Integer> {
 
     /// The commands, in the order in which the help lists them.
     private static final List<String> COMMANDS = List.of(
-            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "colo", "vm", "hub", "agent", "demo",
-            HELP);
+            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "cluster", "volume", "colo", "vm",
+            "hub", "agent", "demo", HELP);
 
     /// The commands that replace tools of QEMU and libnbd.
     private static final List<String> DROP_IN_COMMANDS =
@@ -184,6 +187,8 @@ public final class Main implements Callable<Integer> {
             case "ctl" -> new CtlCommand();
             case "top" -> new TopCommand();
             case "backup" -> new BackupCommand();
+            case "cluster" -> new ClusterCommand();
+            case "volume" -> new VolumeCommand();
             case "colo" -> new ColoCommand();
             case "vm" -> VmCommand.commandLine();
             case "hub" -> new HubCommand();

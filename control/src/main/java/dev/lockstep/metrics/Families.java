@@ -28,7 +28,7 @@ import java.util.TreeMap;
 final class Families {
     /// JSON keys whose text value is exported as a label.
     private static final Set<String> STATES =
-            Set.of("state", "status", "role", "mode", "disk", "connection", "arbiter", "result");
+            Set.of("state", "status", "role", "mode", "disk", "connection", "arbiter", "result", "health");
 
     private static final String MILLIS = "_ms";
     private static final double MILLIS_PER_SECOND = 1000;

@@ -81,6 +81,7 @@ record ServerState(Queries monitor) {
                 }
             }
         }
+        list(ClusterMetrics.QUERY).forEach(cluster -> failures.addAll(ClusterMetrics.failures(cluster)));
         for (JsonNode machine : list("hub-status")) {
             if (HUB_STORAGE_FAILURES.contains(machine.path("state").asText())) {
                 failures.add(message(machine, "name"));

@@ -74,6 +74,7 @@ record StatusPage(ServerState server) {
         for (JsonNode pair : server.list("colo-status")) {
             status.put("hostName", Files.readString(HOST_NAME).strip()).set("pair", pair);
         }
+        server.list(ClusterMetrics.QUERY).forEach(cluster -> status.set("cluster", cluster));
         server.list("query-agent").forEach(agent -> status.set("agent", agent));
         if (server.has("hub-status")) {
             status.putArray("timelines")

@@ -1,5 +1,6 @@
 package dev.lockstep.it;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.fail;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -108,6 +109,11 @@ final class Lockstep implements AutoCloseable {
     /// Runs a command to completion.
     static Peer.Result run(String... arguments) {
         return Peer.run(builder(command(arguments), Map.of()), RUN_LIMIT);
+    }
+
+    /// Runs a command to completion with additional environment variables.
+    static Peer.Result run(Map<String, String> environment, String... arguments) {
+        return Peer.run(builder(command(arguments), environment), RUN_LIMIT);
     }
 
     /// Runs a command to completion in a directory.

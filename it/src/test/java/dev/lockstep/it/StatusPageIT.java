@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.image.KeyValues;
@@ -69,6 +70,14 @@ class StatusPageIT {
             agent.putArray("volumes").add(MARKUP);
             monitor.register("query-agent", List.of(), (_, _) -> agent);
 
+            ObjectNode cluster = (ObjectNode) Json.parse("""
+                    {"host": "%1$s", "attention": ["%1$s"], "guests": [{"name": "%1$s", "state": "running", "host": "%1$s"}],
+                     "hosts": [{"name": "%1$s", "zone": "%1$s", "online": false, "mode": "drained", "provisionedBytes": 0}],
+                     "volumes": [{"name": "%1$s", "health": "rebuilding", "sizeBytes": 1024, "inSync": 2, "replicas": 3,
+                       "members": [{"host": "%1$s", "state": "syncing", "copiedBytes": 256, "totalBytes": 1024}]}]}
+                    """.formatted(MARKUP));
+            monitor.register("cluster-status", List.of(), (_, _) -> cluster);
+
             String page = Peer.run(
                             chromium("http://127.0.0.1:" + http.address().getPort(), directory.resolve("profile")))
                     .expectSuccess()
@@ -82,6 +91,10 @@ class StatusPageIT {
                     ">null-co</text>",
                     ">nightly</b>",
                     "progressbar",
+                    ">drained<",
+                    ">2 of 3<",
+                    ">25 %, 256 B of 1 KiB<",
+                    ">Guests<",
                     "JOB_STATUS_CHANGE",
                     "name: &lt;img src=x");
             assertFalse(page.contains("<img src=\"x\""), page);

@@ -1,5 +1,7 @@
 package dev.lockstep.cli.colo;
 
+import static dev.lockstep.cli.common.OptionFile.quote;
+
 import dev.lockstep.cli.common.MemberArgument;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
@@ -51,7 +53,6 @@ final class InitCommand implements Callable<Integer> {
     /// An image that is not a path, such as `rbd:pool/image`.
     private static final Pattern PROTOCOL = Pattern.compile("(?s)[\\w+]+:.*");
 
-    private static final Pattern NEEDS_NO_QUOTES = Pattern.compile("[\\w./:=@+\\[\\]-]+");
     private static final Path SERVICE_DATA = Path.of("/var/lib/lockstep");
     private static final Path SERVICE_SOCKETS = Path.of("/run/lockstep");
     private static final String CLIENT_GROUP = "lockstep-clients";
@@ -341,16 +342,6 @@ final class InitCommand implements Callable<Integer> {
 
     static String line(String key, Object value) {
         return key + " = " + quote(value);
-    }
-
-    /// Quotes a value for a configuration file or a shell.
-    private static String quote(Object value) {
-        String text = value.toString();
-        if (text.contains("'") || text.lines().count() > 1) {
-            throw new UsageError(
-                    "cannot write %s to the configuration: it contains a quote or a line break".formatted(text));
-        }
-        return NEEDS_NO_QUOTES.matcher(text).matches() ? text : "'" + text + "'";
     }
 
     private void write(Path target, String options, String key) throws IOException {

@@ -20,8 +20,8 @@ import picocli.CommandLine.Option;
             "The demo removes its files, also when it is interrupted. It exits with status 0 only if no request"
                     + " failed and both disks contain what the client wrote."
         },
-        subcommands = VmDemoCommand.class,
-        footer = {"", "Examples:", "  lockstep demo", "  lockstep demo vm"})
+        subcommands = {ClusterDemoCommand.class, VmDemoCommand.class},
+        footer = {"", "Examples:", "  lockstep demo", "  lockstep demo cluster", "  lockstep demo vm"})
 public final class DemoCommand implements Callable<Integer> {
     @Option(
             names = "--size",

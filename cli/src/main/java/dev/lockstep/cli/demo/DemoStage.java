@@ -10,7 +10,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Comparator;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -30,6 +32,7 @@ final class DemoStage implements AutoCloseable {
     private final long startNanos = System.nanoTime();
     private final Path directory;
     private final List<Server> servers = new CopyOnWriteArrayList<>();
+    private final Map<String, String> environment = new HashMap<>();
     private final Thread cleaner = Thread.ofPlatform().name("demo cleanup").unstarted(this::clean);
 
     DemoStage() throws IOException {
@@ -111,28 +114,44 @@ final class DemoStage implements AutoCloseable {
     /// Starts a server and waits until it is ready.
     Started start(String... arguments) throws IOException, InterruptedException {
         printCommand(arguments);
-        Path errors = file("server%d.err".formatted(servers.size()));
-        Process process = new ProcessBuilder(command(arguments))
-                .redirectError(errors.toFile())
-                .start();
-        Server server = new Server(process, errors);
-        servers.add(server);
+        Server server = launch(command(arguments));
         String uri = server.awaitReady();
         print("  %s%s".formatted(ServerProcess.READY, uri));
         return new Started(server, uri);
     }
 
-    /// Runs a command, which must succeed, and prints its output.
-    void run(String... arguments) throws IOException, InterruptedException {
+    /// Starts any program as a server, without waiting for it.
+    Server launch(List<String> command) throws IOException {
+        Path errors = file("server%d.err".formatted(servers.size()));
+        Server server =
+                new Server(builder(command).redirectError(errors.toFile()).start(), errors);
+        servers.add(server);
+        return server;
+    }
+
+    /// Sets an environment variable for the following commands.
+    void export(String name, String value) {
+        print("$ export %s=%s".formatted(name, value));
+        environment.put(name, value);
+    }
+
+    private ProcessBuilder builder(List<String> command) {
+        ProcessBuilder builder = new ProcessBuilder(command);
+        builder.environment().putAll(environment);
+        return builder;
+    }
+
+    /// Runs a command, which must succeed, and prints and returns its output.
+    String run(String... arguments) throws IOException, InterruptedException {
         printCommand(arguments);
-        Process process =
-                new ProcessBuilder(command(arguments)).redirectErrorStream(true).start();
+        Process process = builder(command(arguments)).redirectErrorStream(true).start();
         String printed = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
         int status = process.waitFor();
         if (status != 0) {
             throw new IOException(printed.strip());
         }
         printed.lines().forEach(line -> print("  %s".formatted(line)));
+        return printed;
     }
 
     @Override

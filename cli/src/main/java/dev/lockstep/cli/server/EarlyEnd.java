@@ -29,7 +29,7 @@ public final class EarlyEnd {
                 || command.equals("agent")
                 || command.equals("storage-daemon")
                 || (command.equals("vm") && role.equals("run"))
-                || (command.equals("hub") && role.equals("serve"))
+                || ((command.equals("hub") || command.equals("cluster")) && role.equals("serve"))
                 || (command.equals("colo")
                         && (role.equals("primary")
                                 || role.equals("secondary")

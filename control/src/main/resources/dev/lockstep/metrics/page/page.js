@@ -1,5 +1,6 @@
 // Polls status.json and shows the sections that apply to this kind of server.
 import {HISTORY, ioCard, jobsCard} from './activity.js';
+import {clusterCards, clusterNotices} from './cluster.js';
 import {graphCard} from './graph.js';
 import {advice, agentCard, hubCard, isRedundant, pairCard} from './replication.js';
 import {badge, card, clock, html, notice, show} from './ui.js';
@@ -33,8 +34,9 @@ function eventsCard(events) {
 }
 
 function render(status) {
-  const subject = status.pair ? `Pair ${status.pair.name}` : status.agent ? `Agent of ${status.agent.machine}` : status.machines ? 'Hub' : 'NBD server';
-  const actions = advice(status);
+  const subject = status.cluster ? `Cluster host ${status.cluster.host}`
+    : status.pair ? `Pair ${status.pair.name}` : status.agent ? `Agent of ${status.agent.machine}` : status.machines ? 'Hub' : 'NBD server';
+  const actions = [...advice(status), ...status.cluster ? clusterNotices(status.cluster) : []];
   const [tone, health] = status.failures.length ? ['bad', 'Unhealthy']
     : actions.length ? ['warn', 'Needs attention']
     : isRedundant(status) ? ['ok', 'Healthy'] : ['warn', 'Degraded'];
@@ -43,6 +45,7 @@ function render(status) {
   show('health', badge(tone, health));
   show('notices', status.failures.map(failure => notice('bad', 'Failure', failure)), actions);
   show('pair', status.pair && pairCard(status.pair, status.hostName));
+  show('cluster', status.cluster && clusterCards(status.cluster));
   show('agent', status.agent && agentCard(status.agent));
   show('hub', status.machines && hubCard(status.machines, status.timelines));
   show('io', ioCard(samples));

@@ -1,0 +1,85 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.RecordJson;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.concurrent.Callable;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
+
+/// A command that calls the service of a host.
+abstract class ClientCommand implements Callable<Integer> {
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(250);
+
+    @Mixin
+    private ClusterOption cluster = new ClusterOption();
+
+    @Option(names = "--json", description = "Print the result as JSON.")
+    private boolean json;
+
+    @Spec
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec spec;
+
+    private String lastProgress = "";
+
+    /// Queries the state of long work.
+    @FunctionalInterface
+    interface Work {
+        /// Returns what remains to be done; empty if the work is complete.
+        String remaining() throws IOException, InterruptedException;
+    }
+
+    abstract void run(ClusterClient client) throws IOException, InterruptedException;
+
+    @Override
+    public final Integer call() throws IOException, InterruptedException {
+        try (ClusterClient client = cluster.client()) {
+            run(client);
+        }
+        return 0;
+    }
+
+    final boolean isJson() {
+        return json;
+    }
+
+    /// Prints the result in the chosen form.
+    final void print(JsonNode result, String text) {
+        System.out.println(json ? result.toPrettyString() : text);
+    }
+
+    final void print(VolumeStatus volume) {
+        print(RecordJson.tree(volume), StatusText.of(volume));
+    }
+
+    /// Prints a line on standard error, unless it repeats the last one.
+    final void printProgress(String line) {
+        if (!line.equals(lastProgress)) {
+            System.err.println(spec.qualifiedName() + ": " + line);
+            lastProgress = line;
+        }
+    }
+
+    /// Prints the progress of work until it is complete. The cluster continues it if this process ends.
+    final void await(Work work) throws IOException, InterruptedException {
+        for (String remaining = work.remaining(); !remaining.isEmpty(); remaining = work.remaining()) {
+            printProgress(remaining);
+            Thread.sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Waits until a volume has the requested size and members, all in sync.
+    final void awaitSettled(ClusterClient client, String name) throws IOException, InterruptedException {
+        await(() -> {
+            VolumeStatus volume = client.volume(name);
+            return volume.settled() ? "" : StatusText.progress(volume);
+        });
+    }
+}

@@ -1,0 +1,249 @@
+package dev.lockstep.cli.cluster;
+
+import static org.awaitility.Awaitility.await;
+
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.concurrent.Callable;
+import java.util.stream.Stream;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep cluster`, and its commands for status and maintenance.
+@Command(
+        name = "cluster",
+        description = "Set up and maintain a cluster of hosts that place and rebuild replicas automatically.",
+        subcommands = {
+            InitCommand.class,
+            JoinCommand.class,
+            InviteCommand.class,
+            ClusterCommand.Status.class,
+            ClusterCommand.Drain.class,
+            ClusterCommand.Resume.class,
+            ClusterCommand.Remove.class,
+            ClusterCommand.Configure.class,
+            ClusterCommand.Recover.class,
+            ServeCommand.class
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep cluster init --etcd-hosts 10.0.0.11,10.0.0.12,10.0.0.13   on the first host",
+            "  lockstep volume create vm1 100G   a volume that every host serves",
+            "  lockstep cluster status           show hosts, capacity and problems",
+            "  lockstep cluster drain bravo      prepare a host for maintenance"
+        })
+public final class ClusterCommand implements Callable<Integer> {
+    @Override
+    public Integer call() {
+        throw new UsageError(
+                "a command is required: init, join, invite, status, drain, resume, remove, set, recover or serve");
+    }
+
+    @Command(
+            name = "status",
+            description = {
+                "Show the hosts, their capacity, the guests, the rebuilds, and what needs attention.",
+                "",
+                "Healthy volumes are only counted; `lockstep volume list` and --json list all. The command works without etcd."
+            },
+            footer = {"", "Example:", "  lockstep cluster status"})
+    static final class Status extends ClientCommand {
+        @Option(
+                names = "--wait",
+                description =
+                        "First wait until nothing needs attention and every volume has its replicas in sync, as between the reboots of two hosts.")
+        private boolean waits;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            if (waits) {
+                await(() -> {
+                    ClusterStatus status = client.status();
+                    return Stream.concat(
+                                    status.attention().stream(),
+                                    status.volumes().stream()
+                                            .filter(volume -> !volume.settled())
+                                            .map(StatusText::progress))
+                            .findFirst()
+                            .orElse("");
+                });
+            }
+            ClusterStatus status = client.status();
+            print(RecordJson.tree(status), StatusText.of(status));
+        }
+    }
+
+    /// A command that acts on one host.
+    abstract static class HostCommand extends ClientCommand {
+        @Parameters(index = "0", paramLabel = "HOST", description = "The host's name in the cluster.")
+        String host = "";
+
+        final ClusterStatus.HostStatus find(ClusterStatus status) throws IOException {
+            return status.hosts().stream()
+                    .filter(each -> each.name().equals(host))
+                    .findFirst()
+                    .orElseThrow(() ->
+                            new IOException("the cluster has no host %s; `lockstep cluster status` lists the hosts"
+                                    .formatted(Names.quote(host))));
+        }
+
+        /// Waits until the host has no primaries and, if it is being evacuated, no replicas.
+        final void awaitDrained(ClusterClient client) throws IOException, InterruptedException {
+            await(() -> {
+                ClusterStatus status = client.status();
+                ClusterStatus.HostStatus drained = find(status);
+                if (drained.mode() == HostRecord.Mode.ACTIVE) {
+                    throw new IOException("the drain of %s was ended by `lockstep cluster resume`".formatted(host));
+                }
+                if (drained.mode() == HostRecord.Mode.EVACUATED && drained.replicas() > 0) {
+                    return "%s has %d replicas left%s"
+                            .formatted(
+                                    host,
+                                    drained.replicas(),
+                                    status.volumes().stream()
+                                            .filter(volume -> !volume.settled())
+                                            .findFirst()
+                                            .map(volume -> "; " + StatusText.progress(volume))
+                                            .orElse(""));
+                }
+                return drained.primaries() == 0 ? "" : "%s has %d primaries left".formatted(host, drained.primaries());
+            });
+        }
+
+        final void printHost(ClusterClient client, String text) throws IOException, InterruptedException {
+            print(RecordJson.tree(find(client.status())), text);
+        }
+    }
+
+    @Command(
+            name = "drain",
+            description = {
+                "Move the guests and the primaries off a host, for maintenance.",
+                "",
+                "The host keeps its replicas and receives no new ones. The command is rejected if a volume would lack redundancy without the host."
+            },
+            footer = {"", "Example:", "  lockstep cluster drain bravo"})
+    static final class Drain extends HostCommand {
+        @Option(names = "--replicas", description = "Move its replicas to other hosts too.")
+        private boolean replicas;
+
+        @Option(names = "--force", description = "Proceed even if a volume would lack redundancy.")
+        private boolean force;
+
+        @Mixin
+        private WaitOption wait = new WaitOption();
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            client.drain(host, replicas, force);
+            if (wait.waits()) {
+                awaitDrained(client);
+            }
+            printHost(
+                    client,
+                    "%1$s is %2$s. `lockstep cluster resume %1$s` ends the drain."
+                            .formatted(host, wait.waits() ? "drained" : "being drained"));
+        }
+    }
+
+    @Command(
+            name = "resume",
+            description = "End the drain of a host.",
+            footer = {"", "Example:", "  lockstep cluster resume bravo"})
+    static final class Resume extends HostCommand {
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            client.resume(host);
+            printHost(client, host + " accepts guests, primaries and replicas again.");
+        }
+    }
+
+    @Command(
+            name = "remove",
+            description = {
+                "Move everything off a host, and remove it from the cluster.",
+                "",
+                "Run it on another host. If it is interrupted, the host stays drained; run it again. It does not change etcd's members."
+            },
+            footer = {"", "Example:", "  lockstep cluster remove delta"})
+    static final class Remove extends HostCommand {
+        @Option(
+                names = "--force",
+                description = "Remove the host at once. Its volumes have fewer copies until they are rebuilt.")
+        private boolean force;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            if (!force) {
+                client.drain(host, true, false);
+                awaitDrained(client);
+            }
+            client.remove(host, force);
+            print(
+                    Json.object().put("removed", host),
+                    "Removed %s. On that host, run `systemctl disable --now %s`.".formatted(host, SystemServices.UNIT));
+        }
+    }
+
+    @Command(
+            name = "set",
+            description = "Change a setting of the whole cluster.",
+            footer = {"", "Example:", "  lockstep cluster set --replace-after 1800"})
+    static final class Configure extends ClientCommand {
+        @Option(
+                names = "--replace-after",
+                required = true,
+                paramLabel = "SECONDS",
+                description =
+                        "How long a host or a replica may be unavailable before it is rebuilt on another host. A new cluster has 600.")
+        private Duration replaceAfter = Duration.ZERO;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            if (replaceAfter.toNanosPart() != 0) {
+                throw new UsageError("--replace-after must be a whole number of seconds");
+            }
+            client.setReplaceAfter(replaceAfter);
+            print(
+                    Json.object().put("replaceAfterSeconds", replaceAfter.toSeconds()),
+                    "A lost replica is rebuilt after %d s.".formatted(replaceAfter.toSeconds()));
+        }
+    }
+
+    @Command(
+            name = "recover",
+            description = {
+                "Rebuild the catalog from the hosts' pools, after etcd has lost data.",
+                "",
+                "Start etcd first, empty or from a snapshot. The command deletes no replica, and can be repeated."
+            },
+            footer = {"", "Example:", "  lockstep cluster recover"})
+    static final class Recover extends ClientCommand {
+        @Option(
+                names = "--force",
+                description = "Proceed even if some hosts do not respond. Changes that only they know of are lost.")
+        private boolean force;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            ClusterClient.Recovery result = client.recover(force);
+            print(
+                    RecordJson.tree(result),
+                    "%s: %d hosts, %d volumes."
+                            .formatted(
+                                    result.restored() ? "Restored the catalog" : "etcd already has the newest catalog",
+                                    result.hosts(),
+                                    result.volumes()));
+        }
+    }
+}

@@ -1,0 +1,133 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.UserObjects;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.time.Duration;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep volume create`.
+@Command(
+        name = "create",
+        description = {
+            "Create a replicated volume that every host serves.",
+            "",
+            "An empty volume reads as zeroes, and is in sync at once. If the copy for --from fails or is interrupted, the volume is deleted."
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep volume create vm1 100G",
+            "  lockstep volume create vm2 20G --from debian.qcow2 --replicas 2"
+        })
+final class CreateCommand extends VolumeCommand.Named {
+    private static final int SECTOR_BYTES = 512;
+    private static final Duration PROGRESS_INTERVAL = Duration.ofSeconds(1);
+
+    @Parameters(
+            index = "1",
+            arity = "0..1",
+            paramLabel = "SIZE",
+            description = "The size in bytes, with an optional suffix K, M, G or T. Default: the size of --from.")
+    private Converters.@Nullable Bytes size;
+
+    @Option(
+            names = "--replicas",
+            paramLabel = "N",
+            description = "The number of copies, from 1 to 5. Default: 3, or 2 in a cluster of two hosts.")
+    private @Nullable Integer replicas;
+
+    @Option(
+            names = "--from",
+            paramLabel = "IMAGE",
+            description = "Copy this image into the volume: a file or a block device on this host, or a URI.")
+    private @Nullable String from;
+
+    @Option(
+            names = {"-f", "--format"},
+            paramLabel = "FMT",
+            description =
+                    "The format of --from. Default: detected. Always pass it for a raw disk that a guest has written.")
+    private @Nullable String format;
+
+    @Override
+    void run(ClusterClient client) throws IOException, InterruptedException {
+        int count = replicas == null ? 0 : VolumeCommand.checkReplicas(replicas);
+        if (from != null) {
+            try (OpenImage image = open(from)) {
+                Gate source = image.connect(true);
+                long needed = source.size();
+                long bytes = size == null ? Math.ceilDiv(needed, SECTOR_BYTES) * SECTOR_BYTES : size.count();
+                if (bytes < needed) {
+                    throw new IOException(
+                            "cannot create %s: %s has %d bytes, which is more than SIZE; pass a larger SIZE, or none"
+                                    .formatted(Names.quote(name), from, needed));
+                }
+                print(client.create(name, bytes, count, export -> copy(source, export)));
+            }
+        } else if (format != null) {
+            throw new UsageError("--format is the format of --from, which is missing");
+        } else if (size == null) {
+            throw new UsageError("pass SIZE or --from IMAGE");
+        } else {
+            print(client.create(name, size.count(), count));
+        }
+    }
+
+    private OpenImage open(String image) throws IOException {
+        try {
+            return OpenImage.open(
+                    new ImageSpec(image, format, false),
+                    Inherited.NOTHING.withReadOnly(true),
+                    Drivers.forCopies(UserObjects.NONE));
+        } catch (IllegalArgumentException e) {
+            throw new UsageError("--from: " + e.getMessage());
+        }
+    }
+
+    private void copy(Gate source, NbdUri export) throws IOException, InterruptedException {
+        try (RemoteDevice target = RemoteDevice.open(RemoteOptions.of(export))) {
+            DeviceCopy copy =
+                    new DeviceCopy(source, new Gate(target), source.size(), CopyOptions.DEFAULT.withTargetIsZero());
+            Thread reporter = Thread.ofVirtual().name("progress").start(() -> report(copy, source.size()));
+            try {
+                copy.run();
+                target.flush();
+            } finally {
+                reporter.interrupt();
+                reporter.join();
+            }
+        } catch (BlockException e) {
+            throw new IOException(
+                    "cannot copy %s to %s: %s; the volume is deleted".formatted(from, name, e.getMessage()), e);
+        }
+    }
+
+    private void report(DeviceCopy copy, long totalBytes) {
+        try {
+            while (true) {
+                Thread.sleep(PROGRESS_INTERVAL);
+                printProgress("copied " + StatusText.percent(copy.doneBytes(), totalBytes));
+            }
+        } catch (InterruptedException _) {
+            // The copy has ended.
+        }
+    }
+}

@@ -1,0 +1,256 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.block.text.TextFile;
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.Failure;
+import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.service.ClusterSetup;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.net.ServerSocket;
+import java.nio.channels.FileChannel;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Sets up this host as the first or a further host of a cluster.
+///
+/// The configuration file is written after all checks, and nothing is started before it exists. A set-up that fails
+/// removes its files. One that is killed is completed by the same command, which also prepares a replaced pool.
+final class HostSetup {
+    private static final Duration REGISTRATION_TIMEOUT = Duration.ofSeconds(30);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
+
+    private final SetupOptions.Host host;
+    private final Path configFile = ClusterOption.defaultFile();
+    private final SetupFiles files = new SetupFiles();
+
+    HostSetup(SetupOptions.Host host) {
+        this.host = host;
+    }
+
+    /// Sets the host up, and starts its services if it is packaged.
+    ///
+    /// @param given the key of the cluster to join; null to found a cluster
+    void run(@Nullable ClusterKey given) throws IOException, InterruptedException {
+        if (host.isService()) {
+            SystemServices.check(host.etcdMember().isPresent());
+        }
+        Files.createDirectories(host.directory());
+        Path lockFile = host.directory().resolve("cluster.lock");
+        try (FileChannel lock = FileChannel.open(lockFile, StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
+            if (lock.tryLock() == null) {
+                throw new IOException(
+                        "another `cluster init` or `cluster join` is running on this host; wait until it ends");
+            }
+            try {
+                runLocked(given);
+            } finally {
+                Files.deleteIfExists(lockFile);
+            }
+        }
+    }
+
+    private void runLocked(@Nullable ClusterKey given) throws IOException, InterruptedException {
+        boolean isRepeat = Files.exists(configFile);
+        ClusterKey key = isRepeat ? configuredKey(given) : given == null ? ClusterKey.generate() : given;
+        Thread onSignal = Thread.ofPlatform().name("set-up interrupted").unstarted(this::interrupted);
+        Runtime.getRuntime().addShutdownHook(onSignal);
+        try {
+            writeCredentials(key);
+            HostConfig config = host.config();
+            if (!isRepeat) {
+                checkPorts();
+                checkEtcd(config, given == null);
+            }
+            preparePool(config);
+            if (!isRepeat) {
+                files.write(configFile, host.configText());
+            }
+            if (host.isService()) {
+                startServices(isRepeat);
+            }
+        } catch (IOException | RuntimeException e) {
+            if (!isRepeat) {
+                files.undo();
+            }
+            throw e;
+        } finally {
+            Runtime.getRuntime().removeShutdownHook(onSignal);
+        }
+    }
+
+    /// Runs on a shutdown hook.
+    private void interrupted() {
+        try {
+            if (Files.notExists(configFile)) {
+                files.undo();
+            }
+        } catch (IOException e) {
+            System.err.println("lockstep cluster: " + Failure.sentence(e));
+        }
+        System.err.println("lockstep cluster: interrupted; run the same command again to set this host up");
+    }
+
+    /// Returns the key of an earlier run with the same options.
+    private ClusterKey configuredKey(@Nullable ClusterKey given) throws IOException {
+        ClusterKey key = ClusterKey.read(host.directory().resolve(ClusterKey.FILE));
+        // The operator may have added lines.
+        Set<String> lines = TextFile.read(configFile).text().lines().collect(Collectors.toSet());
+        if (!host.configText().lines().allMatch(lines::contains)
+                || (given != null && !given.hex().equals(key.hex()))) {
+            throw new IOException(
+                    ("cannot set this host up: %s configures it with another key or other options. Pass the same, or edit"
+                                    + " that file. To leave the cluster, run `lockstep cluster remove`, stop the service, and delete the file")
+                            .formatted(configFile));
+        }
+        return key;
+    }
+
+    private void writeCredentials(ClusterKey key) throws IOException {
+        String group = host.isService() ? SystemServices.USER : null;
+        files.writeSecret(host.directory().resolve(ClusterKey.FILE), key.fileText(), group);
+        ManagedEtcd managed = host.managed();
+        if (managed == null) {
+            return;
+        }
+        Path directory = host.directory().resolve(ManagedEtcd.DIRECTORY);
+        EtcdCertificates certificates = new EtcdCertificates(key, host.self().host());
+        files.write(directory.resolve("ca-cert.pem"), certificates.authorityCertificate());
+        files.write(directory.resolve("client-cert.pem"), certificates.hostCertificate());
+        files.writeSecret(directory.resolve("client-key.pem"), certificates.hostKey(), group);
+        if (host.etcdMember().isPresent()) {
+            files.write(directory.resolve("server-cert.pem"), certificates.hostCertificate());
+            files.writeSecret(
+                    directory.resolve("server-key.pem"),
+                    certificates.hostKey(),
+                    host.isService() ? SystemServices.ETCD_GROUP : null);
+            Path data = host.isService() ? SystemServices.ETCD_DATA : directory;
+            files.write(etcdSettings(), managed.settings(host.etcdMember().get(), key, directory, data));
+        }
+    }
+
+    private Path etcdSettings() {
+        return host.directory().resolve(ManagedEtcd.DIRECTORY).resolve(ManagedEtcd.SETTINGS);
+    }
+
+    private void checkPorts() throws IOException {
+        for (Address.Tcp address : List.of(host.self(), host.monitor())) {
+            try (ServerSocket socket = new ServerSocket()) {
+                socket.bind(address.socketAddress());
+            } catch (IOException e) {
+                throw new IOException(
+                        "cannot listen on %s: %s; choose another port with --address"
+                                .formatted(address, e.getMessage()),
+                        e);
+            }
+        }
+    }
+
+    private void checkEtcd(HostConfig config, boolean founds) throws IOException, InterruptedException {
+        if (host.etcdMember().isEmpty()) {
+            if (founds && host.managed() != null) {
+                throw new UsageError("--address is not in --etcd-hosts; run `cluster init` on one of those hosts");
+            }
+            try {
+                var _ = ClusterSetup.check(config);
+            } catch (IOException e) {
+                throw new IOException(
+                        "cannot %s the cluster: %s".formatted(founds ? "found" : "join", Failure.sentence(e)), e);
+            }
+        }
+    }
+
+    private void preparePool(HostConfig config) throws IOException, InterruptedException {
+        files.createDirectory(config.pool());
+        List<Path> before = entries(config.pool());
+        ClusterSetup.prepare(config);
+        List<Path> added = entries(config.pool()).stream()
+                .filter(entry -> !before.contains(entry))
+                .toList();
+        added.forEach(files::addCreated);
+        if (host.isService()) {
+            SystemServices.grantPool(files, config.pool(), added);
+        }
+    }
+
+    private static List<Path> entries(Path directory) throws IOException {
+        try (Stream<Path> entries = Files.list(directory)) {
+            return entries.toList();
+        }
+    }
+
+    private void startServices(boolean isRepeat) throws IOException, InterruptedException {
+        try {
+            if (host.etcdMember().isPresent()) {
+                SystemServices.startEtcd(files, etcdSettings());
+            }
+            SystemServices.start(files, configFile);
+        } catch (IOException e) {
+            if (!isRepeat) {
+                SystemServices.stop();
+                files.undo();
+                SystemServices.reload(host.etcdMember().isPresent());
+            }
+            throw e;
+        }
+    }
+
+    /// Prints how to start the host, or else waits until its service has registered and prints the result.
+    ///
+    /// @param needsOthers whether etcd cannot have a quorum yet
+    void report(boolean needsOthers) throws IOException, InterruptedException {
+        if (!host.isService()) {
+            System.out.printf(
+                    "Wrote the configuration of %s to %s. To start the host, run:%n", host.name(), host.directory());
+            if (host.etcdMember().isPresent()) {
+                System.out.printf("  (set -a; . %s; exec etcd) &%n", OptionFile.quote(etcdSettings()));
+            }
+            System.out.printf("  lockstep cluster serve --config %s%n", OptionFile.quote(configFile));
+        } else if (needsOthers) {
+            System.out.printf(
+                    "Started %s on %s. The cluster forms when a majority of the etcd hosts has joined.%n",
+                    SystemServices.UNIT, host.name());
+        } else {
+            System.out.println(awaitRegistration());
+        }
+    }
+
+    private String awaitRegistration() throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + REGISTRATION_TIMEOUT.toNanos();
+        try (ClusterClient client = new ClusterOption().client()) {
+            while (true) {
+                ClusterStatus status = client.status();
+                if (status.fault() == null
+                        && status.hosts().stream()
+                                .anyMatch(each -> each.online() && each.name().equals(host.name()))) {
+                    return "%s is in the cluster. Its hosts are: %s"
+                            .formatted(
+                                    host.name(),
+                                    status.hosts().stream()
+                                            .map(ClusterStatus.HostStatus::name)
+                                            .collect(Collectors.joining(", ")));
+                }
+                if (System.nanoTime() - deadline > 0) {
+                    return "Started %s on %s, but it is not in the cluster yet: %s. It keeps trying; see `lockstep cluster status`."
+                            .formatted(
+                                    SystemServices.UNIT,
+                                    host.name(),
+                                    Objects.requireNonNullElse(status.fault(), "it has not registered"));
+                }
+                Thread.sleep(POLL_INTERVAL);
+            }
+        }
+    }
+}

@@ -1,0 +1,40 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cli.common.ClusterOption;
+import java.io.IOException;
+import java.util.concurrent.Callable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+
+/// `lockstep cluster init`.
+@Command(
+        name = "init",
+        description = {
+            "Found a cluster on this host, and print the command for the other hosts.",
+            "",
+            "Run it as root. It writes a new key and the configuration to /etc/lockstep, and starts the service lockstep@cluster. If it fails, it removes what"
+                    + " it wrote. If it is interrupted, run it again.",
+            "",
+            "If LOCKSTEP_CONFIG_DIR is set, it writes to that directory, starts nothing, and prints the commands that start the host."
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep cluster init --etcd-hosts 10.0.0.11,10.0.0.12,10.0.0.13",
+            "  lockstep cluster init --etcd etcd://etcd1:2379,etcd2:2379,etcd3:2379 --pool /srv/pool"
+        })
+final class InitCommand implements Callable<Integer> {
+    @Mixin
+    private SetupOptions options = new SetupOptions();
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        SetupOptions.Host host = options.host(null);
+        HostSetup setup = new HostSetup(host);
+        setup.run(null);
+        setup.report(host.managed() != null && host.managed().members().size() > 1);
+        System.out.println();
+        InviteCommand.print(ClusterOption.readDefault());
+        return 0;
+    }
+}

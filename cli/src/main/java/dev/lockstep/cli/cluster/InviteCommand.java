@@ -1,0 +1,64 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerConfig;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.stream.Collectors;
+import picocli.CommandLine.Command;
+
+/// `lockstep cluster invite`.
+@Command(
+        name = "invite",
+        description = {
+            "Print the command with which another host joins this host's cluster.",
+            "",
+            "The command contains the cluster's key."
+        },
+        footer = {"", "Example:", "  lockstep cluster invite"})
+final class InviteCommand implements Callable<Integer> {
+    @Override
+    public Integer call() throws IOException {
+        print(ClusterOption.readDefault());
+        return 0;
+    }
+
+    static void print(ServerConfig file) throws IOException {
+        List<String> words = new ArrayList<>(List.of(
+                require(file, "--monitor"),
+                "--key",
+                ClusterKey.read(Path.of(require(file, "--tls-psk"))).hex()));
+        String certificates = file.get(EtcdOptions.CERTIFICATES);
+        boolean isManaged = certificates != null && Path.of(certificates).endsWith(ManagedEtcd.DIRECTORY);
+        if (isManaged) {
+            words.addAll(List.of(
+                    "--etcd-hosts",
+                    ManagedEtcd.parse(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""))
+                            .hosts()));
+        } else {
+            for (String option : List.of(EtcdOptions.URL, EtcdOptions.PASSWORD, EtcdOptions.CERTIFICATES)) {
+                Optional.ofNullable(file.get(option)).ifPresent(value -> words.addAll(List.of(option, value)));
+            }
+        }
+        System.out.println("Run this command on each other host. Keep it secret: its key gives access to all volumes.");
+        System.out.println("  lockstep cluster join "
+                + words.stream().map(OptionFile::quote).collect(Collectors.joining(" ")));
+        if (!isManaged && (certificates != null || file.get(EtcdOptions.PASSWORD) != null)) {
+            System.out.println(
+                    "The files that it names must exist there, and the user lockstep must be able to read them.");
+        }
+    }
+
+    private static String require(ServerConfig file, String option) throws IOException {
+        String value = file.get(option);
+        if (value == null) {
+            throw new IOException("%s has no '%s' line; add one".formatted(file, option.substring(2)));
+        }
+        return value;
+    }
+}

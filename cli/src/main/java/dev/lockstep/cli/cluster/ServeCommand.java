@@ -1,0 +1,165 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.MetricsOption;
+import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.cli.server.SocketAccess;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.catalog.ClusterSettings;
+import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.tls.TlsCredentials;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CountDownLatch;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
+
+/// `lockstep cluster serve`.
+@Command(
+        name = "serve",
+        description = {
+            "Run the service of one host.",
+            "",
+            "`cluster init` and `cluster join` write its configuration, and start it as lockstep@cluster. It serves every volume of the"
+                    + " cluster on one socket, and keeps replicas in its pool. It starts and serves without etcd.",
+            "",
+            "When it accepts clients, it prints 'ready: ADDRESS' on standard output. SIGTERM and SIGINT stop it cleanly: it hands its primaries over first."
+        },
+        footer = {"", "Example:", "  lockstep cluster serve --config /etc/lockstep/cluster.host"})
+final class ServeCommand implements Callable<Integer> {
+    static final Duration HEARTBEAT_TIMEOUT_DEFAULT = Duration.ofSeconds(3);
+
+    @Option(names = "--name", required = true, paramLabel = "NAME", description = "This host's name in the cluster.")
+    private String name = "";
+
+    @Mixin
+    private PlacementOptions placement = new PlacementOptions();
+
+    @Option(
+            names = "--pool",
+            required = true,
+            paramLabel = "DIR",
+            description = "The directory of this host's replicas, which `cluster init` or `cluster join` has prepared.")
+    @SuppressWarnings("NullAway.Init")
+    private Path pool;
+
+    @Option(
+            names = "--export",
+            required = true,
+            paramLabel = "ADDRESS",
+            description = "Where NBD clients connect: unix:PATH or HOST:PORT. The export name is the volume's name.")
+    @SuppressWarnings("NullAway.Init")
+    private Address export;
+
+    @Mixin
+    private SocketAccess socketAccess = new SocketAccess();
+
+    @Option(
+            names = "--listen",
+            required = true,
+            paramLabel = "IP:PORT",
+            description =
+                    "Where the other hosts send replicated and forwarded requests. Guests migrate through PORT + 2.")
+    @SuppressWarnings("NullAway.Init")
+    private Address listen;
+
+    @Option(
+            names = "--monitor",
+            required = true,
+            paramLabel = "IP:PORT",
+            description = "Where the other hosts send commands and heartbeats.")
+    @SuppressWarnings("NullAway.Init")
+    private Address monitor;
+
+    @Option(
+            names = "--control",
+            paramLabel = "unix:PATH",
+            description = "Where commands on this host connect. Default: they use --monitor.")
+    private @Nullable Address control;
+
+    @Option(
+            names = "--tls-psk",
+            required = true,
+            paramLabel = "FILE",
+            description = "The cluster's key, which encrypts and authenticates all TCP connections.")
+    @SuppressWarnings("NullAway.Init")
+    private Path keyFile;
+
+    @Mixin
+    private EtcdOptions etcd = new EtcdOptions();
+
+    @Option(
+            names = "--heartbeat-timeout",
+            paramLabel = "SECONDS",
+            description = "How long another host may be silent before its volumes fail over. Default: 3.")
+    private Duration heartbeatTimeout = HEARTBEAT_TIMEOUT_DEFAULT;
+
+    @Mixin
+    private MetricsOption metrics = new MetricsOption();
+
+    @Spec
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec spec;
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        HostConfig config = config();
+        return ServerProcess.run(spec.qualifiedName(), () -> {
+            ClusterService service = ClusterService.start(config);
+            socketAccess.applyTo(List.of(export), service::close);
+            metrics.serve(service.client()::execute, service::close);
+            return new ServerProcess.Server(export.absolute().toString(), new CountDownLatch(1)::await, service::close);
+        });
+    }
+
+    /// Returns the configuration that some options of this command describe.
+    static HostConfig parse(List<String> options) throws IOException {
+        ServeCommand command = new ServeCommand();
+        CommandLine parser = new CommandLine(command).setExpandAtFiles(false);
+        Converters.register(parser);
+        var _ = parser.parseArgs(options.toArray(String[]::new));
+        return command.config();
+    }
+
+    private HostConfig config() throws IOException {
+        socketAccess.check(export instanceof Address.Unix);
+        if (control instanceof Address.Tcp) {
+            throw new UsageError("--control must be a Unix socket; write unix:PATH");
+        }
+        if (heartbeatTimeout.isZero()) {
+            throw new UsageError("--heartbeat-timeout must be more than 0");
+        }
+        try {
+            HostConfig config = new HostConfig(
+                    name,
+                    placement.zone(),
+                    pool.toAbsolutePath(),
+                    placement.capacityBytes(),
+                    export.absolute(),
+                    listen,
+                    monitor,
+                    control,
+                    etcd.arbiter(),
+                    PairTls.preSharedKeys(keyFile, TlsCredentials.PSK_USERNAME_DEFAULT),
+                    false,
+                    ClusterKey.read(keyFile).fingerprint(),
+                    heartbeatTimeout,
+                    ClusterSettings.REPLACE_AFTER_DEFAULT);
+            var _ = config.toRecord();
+            return config;
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
+        }
+    }
+}

@@ -1,0 +1,178 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.SocketAccess;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+
+/// The options of `cluster init` and `cluster join`, and the configuration of the host that follows from them.
+final class SetupOptions {
+    static final int PORT_DEFAULT = 10_900;
+
+    private static final int METRICS_OFFSET = 3;
+    private static final Path HOST_NAME = Path.of("/proc/sys/kernel/hostname");
+
+    @Option(
+            names = "--etcd-hosts",
+            paramLabel = "IP,IP,IP",
+            description =
+                    "Configure Debian's etcd on these hosts, with TLS, instead of using an existing one (--etcd)."
+                            + " Each must run `cluster init` or `cluster join`. They use the ports 2379 and 2380, or with IP:PORT that port and the next.")
+    private @Nullable String etcdHosts;
+
+    @Mixin
+    private EtcdOptions etcd = new EtcdOptions();
+
+    @Option(
+            names = "--name",
+            paramLabel = "NAME",
+            description = "This host's name in the cluster. Default: its host name, up to the first dot.")
+    private @Nullable String name;
+
+    @Option(
+            names = "--address",
+            paramLabel = "IP[:PORT]",
+            description =
+                    "The address at which the other hosts reach this one. It uses PORT and the next two, and serves its status"
+                            + " page on PORT + 3 of 127.0.0.1. Default: its entry in --etcd-hosts, or else its address on the route to the others; port "
+                            + PORT_DEFAULT + ".")
+    private @Nullable String address;
+
+    @Option(
+            names = "--pool",
+            paramLabel = "DIR",
+            description =
+                    "The directory for this host's replicas. It is created if necessary. Default: /var/lib/lockstep/pool.")
+    private @Nullable Path pool;
+
+    @Mixin
+    private PlacementOptions placement = new PlacementOptions();
+
+    /// The settings of one host.
+    ///
+    /// @param directory the directory of its configuration
+    /// @param self its IP address and first port
+    /// @param managed null if the cluster uses an existing etcd
+    /// @param options the options of `cluster serve`, with their dashes
+    record Host(
+            Path directory,
+            String name,
+            Address.Tcp self,
+            @Nullable ManagedEtcd managed,
+            Map<String, String> options) {
+        /// Returns whether the host runs as the packaged systemd service.
+        boolean isService() {
+            return directory.equals(ServerConfig.SYSTEM_DIRECTORY);
+        }
+
+        /// Returns the address of the etcd member that is configured on this host.
+        Optional<Address.Tcp> etcdMember() {
+            return managed == null ? Optional.empty() : managed.memberAt(self.host());
+        }
+
+        Address.Tcp monitor() {
+            return new Address.Tcp(self.host(), self.port() + 1);
+        }
+
+        String configText() {
+            return options.entrySet().stream()
+                    .map(option ->
+                            "%s = %s\n".formatted(option.getKey().substring(2), OptionFile.quote(option.getValue())))
+                    .collect(Collectors.joining("", "# Options of `lockstep cluster serve`\n", ""));
+        }
+
+        /// Returns the configuration as the service reads it. The key file must exist.
+        HostConfig config() throws IOException {
+            return ServeCommand.parse(options.entrySet().stream()
+                    .map(option -> option.getKey() + "=" + option.getValue())
+                    .toList());
+        }
+    }
+
+    /// Returns the settings of this host.
+    ///
+    /// @param other a host of the cluster; null if this is the first
+    Host host(Address.@Nullable Tcp other) throws IOException {
+        if ((etcdHosts == null) == etcd.given().isEmpty()) {
+            throw new UsageError(
+                    "pass either --etcd-hosts, to configure etcd on three hosts, or --etcd and its options, to use an existing one");
+        }
+        ManagedEtcd managed = etcdHosts == null ? null : ManagedEtcd.parse(etcdHosts);
+        Address.Tcp self = self(managed, other);
+        Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
+        String chosen = name == null ? Files.readString(HOST_NAME).strip().replaceFirst("\\..*", "") : name;
+        Map<String, String> options = new LinkedHashMap<>();
+        Host host = new Host(directory, chosen, self, managed, options);
+
+        options.put("--name", chosen);
+        if (!placement.zone().isEmpty()) {
+            options.put("--zone", placement.zone());
+        }
+        Path usualPool = (host.isService() ? SystemServices.DATA : directory).resolve("pool");
+        options.put("--pool", (pool == null ? usualPool : pool.toAbsolutePath().normalize()).toString());
+        if (placement.capacityBytes() != 0) {
+            options.put("--capacity", Long.toString(placement.capacityBytes()));
+        }
+        Path sockets = host.isService() ? SystemServices.SOCKETS : directory;
+        options.put("--export", "unix:" + sockets.resolve("cluster.sock"));
+        if (host.isService()) {
+            options.put(SocketAccess.GROUP, SystemServices.CLIENT_GROUP);
+        }
+        options.put("--control", "unix:" + sockets.resolve("cluster.mon"));
+        options.put("--listen", self.toString());
+        options.put("--monitor", host.monitor().toString());
+        options.put("--tls-psk", directory.resolve(ClusterKey.FILE).toString());
+        options.putAll(etcd.given());
+        if (managed != null) {
+            options.put(EtcdOptions.URL, managed.url());
+            options.put(
+                    EtcdOptions.CERTIFICATES,
+                    directory.resolve(ManagedEtcd.DIRECTORY).toString());
+        }
+        options.put(
+                "--metrics",
+                (self.host().startsWith("127.") ? self.host() : "127.0.0.1") + ":" + (self.port() + METRICS_OFFSET));
+        return host;
+    }
+
+    private Address.Tcp self(@Nullable ManagedEtcd managed, Address.@Nullable Tcp other) throws IOException {
+        if (address != null) {
+            Address.Tcp given = HostAddress.parse("--address", address, PORT_DEFAULT);
+            if (!HostAddress.isLocal(given.host())) {
+                throw new UsageError("--address %s is not an address of this host".formatted(given.host()));
+            }
+            return given;
+        }
+        List<Address.Tcp> members = managed == null ? List.of() : managed.members();
+        for (Address.Tcp member : members) {
+            if (HostAddress.isLocal(member.host())) {
+                return new Address.Tcp(member.host(), PORT_DEFAULT);
+            }
+        }
+        if (other == null && managed != null) {
+            throw new UsageError("--etcd-hosts has no address of this host; run `cluster init` on one of those hosts");
+        }
+        List<Address> others = other == null ? etcd.arbiter().members() : List.of(other);
+        for (Address each : others) {
+            if (each instanceof Address.Tcp target && !target.isLoopback()) {
+                return new Address.Tcp(HostAddress.facing(target), PORT_DEFAULT);
+            }
+        }
+        throw new UsageError("cannot tell at which address the other hosts reach this one; pass --address");
+    }
+}

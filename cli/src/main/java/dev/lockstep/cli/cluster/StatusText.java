@@ -1,0 +1,122 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.img.Sizes;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.qmp.Json;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+
+/// Formats the status of a cluster for a terminal.
+///
+/// @hidden
+public final class StatusText {
+    private static final int PERCENT = 100;
+    private static final String NONE = "-";
+
+    private StatusText() {}
+
+    /// Returns the hosts, the volumes that are not healthy, and what needs attention.
+    static String of(ClusterStatus cluster) {
+        List<VolumeStatus> unsettled =
+                cluster.volumes().stream().filter(volume -> !volume.settled()).toList();
+        long healthy = cluster.volumes().stream()
+                .filter(volume -> volume.health() == VolumeStatus.Health.HEALTHY)
+                .count();
+        List<String> parts = new ArrayList<>();
+        parts.add("%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s"
+                .formatted(
+                        cluster.hosts().stream()
+                                .filter(ClusterStatus.HostStatus::online)
+                                .count(),
+                        cluster.hosts().size(),
+                        healthy,
+                        cluster.volumes().size(),
+                        cluster.replaceAfterSeconds()));
+        parts.add(table(
+                cluster.hosts(),
+                host -> Json.object()
+                        .put("HOST", host.name())
+                        .put("STATE", state(host))
+                        .put("ZONE", host.zone().isEmpty() ? NONE : host.zone())
+                        .put("CAPACITY", host.capacityBytes() == 0 ? NONE : Sizes.human(host.capacityBytes()))
+                        .put("FREE", host.online() ? Sizes.human(host.freeBytes()) : NONE)
+                        .put("PROVISIONED", Sizes.human(host.provisionedBytes()))
+                        .put("REPLICAS", host.replicas())
+                        .put("PRIMARIES", host.primaries())));
+        parts.add(volumes(unsettled));
+        parts.add(
+                cluster.attention().isEmpty()
+                        ? "Nothing needs attention."
+                        : cluster.attention().stream().collect(Collectors.joining("\n- ", "Needs attention:\n- ", "")));
+        return parts.stream().filter(part -> !part.isEmpty()).collect(Collectors.joining("\n\n"));
+    }
+
+    private static String state(ClusterStatus.HostStatus host) {
+        return (host.online() ? "online" : "offline")
+                + (host.mode() == HostRecord.Mode.ACTIVE ? "" : ", " + host.mode());
+    }
+
+    /// Returns a table with one row for each volume; empty if there are none.
+    static String volumes(List<VolumeStatus> volumes) {
+        return table(
+                volumes,
+                volume -> Json.object()
+                        .put("VOLUME", volume.name())
+                        .put("SIZE", Sizes.human(volume.sizeBytes()))
+                        .put("HEALTH", volume.health().toString())
+                        .put("IN-SYNC", volume.inSync() + "/" + volume.replicas())
+                        .put("PRIMARY", Objects.requireNonNullElse(volume.primary(), NONE))
+                        .put("CLIENTS", volume.clients())
+                        .put("GUEST", Objects.requireNonNullElse(volume.guest(), NONE))
+                        .put("REPLICAS", replicas(volume)));
+    }
+
+    /// Returns the details of one volume.
+    static String of(VolumeStatus volume) {
+        List<String> lines = new ArrayList<>(List.of(volumes(List.of(volume)), "", "URI: " + volume.export()));
+        volume.notes().forEach(note -> lines.add("Note: " + note));
+        return String.join("\n", lines);
+    }
+
+    /// Returns one line that describes the work on a volume.
+    public static String progress(VolumeStatus volume) {
+        boolean isCopying = volume.members().stream().anyMatch(replica -> replica.totalBytes() > 0);
+        return "%s: %s%s"
+                .formatted(
+                        volume.name(),
+                        replicas(volume),
+                        isCopying || volume.notes().isEmpty() ? "" : "; " + String.join("; ", volume.notes()));
+    }
+
+    /// Returns a share as a whole percentage.
+    static String percent(long done, long total) {
+        return (long) ((double) PERCENT * done / Math.max(1, total)) + " %";
+    }
+
+    private static String replicas(VolumeStatus volume) {
+        return volume.members().stream().map(StatusText::replica).collect(Collectors.joining(", "));
+    }
+
+    private static String replica(VolumeStatus.Replica replica) {
+        List<String> facts = new ArrayList<>();
+        if (!replica.state().equals("in-sync")) {
+            facts.add(replica.state()
+                    + (replica.totalBytes() > 0 ? " " + percent(replica.copiedBytes(), replica.totalBytes()) : ""));
+        }
+        if (replica.leaving()) {
+            facts.add("leaving");
+        }
+        return replica.host() + (facts.isEmpty() ? "" : " (" + String.join(", ", facts) + ")");
+    }
+
+    private static <T> String table(List<T> items, Function<T, ObjectNode> row) {
+        return AnswerTable.table(Json.array().addAll(items.stream().map(row).toList()));
+    }
+}

@@ -1,0 +1,134 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.block.text.TextFile;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.FileSystems;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.UserPrincipalNotFoundException;
+import java.util.List;
+
+/// Configures and starts the systemd services of a host on which the package is installed. Needs root.
+final class SystemServices {
+    static final String UNIT = "lockstep@cluster";
+    static final String USER = "lockstep";
+    static final String CLIENT_GROUP = "lockstep-clients";
+    static final String ETCD_GROUP = "etcd";
+    static final Path DATA = Path.of("/var/lib/lockstep");
+    static final Path ETCD_DATA = Path.of("/var/lib/etcd");
+    static final Path SOCKETS = Path.of("/run/lockstep");
+
+    private static final Path UNITS = Path.of("/etc/systemd/system");
+    private static final Path ETCD_DEFAULTS = Path.of("/etc/default/etcd");
+    private static final String QEMU_USER = "libvirt-qemu";
+
+    private SystemServices() {}
+
+    /// Checks that the services can be set up, and changes nothing.
+    static void check(boolean runsEtcd) throws IOException {
+        if (!Files.isWritable(UNITS) || !Files.isDirectory(Path.of("/run/systemd/system"))) {
+            throw new IOException("cannot set up the service: this needs root and systemd. Run the command as root,"
+                    + " or set LOCKSTEP_CONFIG_DIR to only write the configuration there");
+        }
+        if (!hasUser(USER)) {
+            throw new IOException("cannot set up the service: the user lockstep does not exist. Install the Lockstep"
+                    + " package, or set LOCKSTEP_CONFIG_DIR to only write the configuration there");
+        }
+        if (runsEtcd && !hasUser(ETCD_GROUP)) {
+            throw new IOException(
+                    "cannot configure etcd: it is not installed. Run `apt-get install etcd-server`, and then this command again");
+        }
+        if (runsEtcd
+                && Files.exists(ETCD_DEFAULTS)
+                && !TextFile.read(ETCD_DEFAULTS).statements("#").isEmpty()) {
+            throw new IOException(("cannot configure etcd: %s has settings, so this host's etcd is in use. Pass --etcd"
+                            + " to use that cluster, or remove the settings")
+                    .formatted(ETCD_DEFAULTS));
+        }
+    }
+
+    /// Lets the service write a pool.
+    ///
+    /// @param added the files that the set-up has put there
+    static void grantPool(SetupFiles files, Path pool, List<Path> added) throws IOException, InterruptedException {
+        for (Path entry : added) {
+            run("chown", USER + ":", "--", entry.toString());
+        }
+        run("chown", USER + ":", "--", pool.toString());
+        run("chmod", "o-rwx", "--", pool.toString());
+        if (!pool.startsWith(DATA)) {
+            String path =
+                    pool.toString().replace("\\", "\\\\").replace("\"", "\\\"").replace("%", "%%");
+            files.write(UNITS.resolve(UNIT + ".service.d/pool.conf"), """
+                    [Unit]
+                    RequiresMountsFor="%1$s"
+
+                    [Service]
+                    ReadWritePaths="%1$s"
+                    """.formatted(path));
+        }
+    }
+
+    /// Makes Debian's etcd use a file of settings, and restarts it.
+    static void startEtcd(SetupFiles files, Path settings) throws IOException, InterruptedException {
+        files.write(UNITS.resolve("etcd.service.d/lockstep.conf"), """
+                [Unit]
+                After=network-online.target
+
+                [Service]
+                EnvironmentFile=%s
+                # etcd reports readiness only with a quorum. The services that start after it must not wait for that.
+                Type=exec
+                Restart=on-failure
+                RestartSec=2
+                """.formatted(settings));
+        run("systemctl", "daemon-reload");
+        run("systemctl", "enable", "etcd");
+        run("systemctl", "restart", "etcd");
+    }
+
+    /// Starts the host's service, and returns when it accepts clients.
+    static void start(SetupFiles files, Path config) throws IOException, InterruptedException {
+        files.write(config.resolveSibling("cluster.conf"), "COMMAND=\"cluster serve --config %s\"\n".formatted(config));
+        if (hasUser(QEMU_USER)) {
+            run("usermod", "-aG", CLIENT_GROUP, QEMU_USER);
+        }
+        run("systemctl", "daemon-reload");
+        try {
+            run("systemctl", "enable", "--now", UNIT);
+        } catch (IOException e) {
+            throw new IOException("the service did not start; `journalctl -u %s` shows why".formatted(UNIT), e);
+        }
+    }
+
+    /// Stops and disables the host's service.
+    static void stop() throws IOException, InterruptedException {
+        run("systemctl", "disable", "--now", UNIT);
+    }
+
+    /// Makes systemd and etcd return to their own settings, after the files of a set-up are removed.
+    static void reload(boolean restartsEtcd) throws IOException, InterruptedException {
+        run("systemctl", "daemon-reload");
+        if (restartsEtcd) {
+            run("systemctl", "try-restart", "--no-block", "etcd");
+        }
+    }
+
+    private static boolean hasUser(String name) throws IOException {
+        try {
+            var _ = FileSystems.getDefault().getUserPrincipalLookupService().lookupPrincipalByName(name);
+            return true;
+        } catch (UserPrincipalNotFoundException _) {
+            return false;
+        }
+    }
+
+    private static void run(String... command) throws IOException, InterruptedException {
+        Process process = new ProcessBuilder(command).redirectErrorStream(true).start();
+        String output = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+        if (process.waitFor() != 0) {
+            throw new IOException("`%s` failed: %s".formatted(String.join(" ", command), output.strip()));
+        }
+    }
+}

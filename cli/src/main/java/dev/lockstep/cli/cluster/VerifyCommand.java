@@ -1,0 +1,85 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.stream.Collectors;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Option;
+
+/// `lockstep volume verify`.
+@Command(
+        name = "verify",
+        description = {
+            "Compare the replicas of a volume while clients use it.",
+            "",
+            "It prints one line for each range that differs: the offset, the length in bytes, and the hosts that differ from the majority, or"
+                    + " 'no-majority'. The exit status is 1 if a range differs and has not been repaired."
+        },
+        footer = {"", "Example:", "  lockstep volume verify vm1"})
+final class VerifyCommand extends VolumeCommand.Named {
+    @Option(
+            names = "--repair",
+            description =
+                    "Rewrite the ranges that differ from the majority. With two replicas, the primary's data is copied.")
+    private boolean repair;
+
+    @Override
+    void run(ClusterClient client) throws IOException, InterruptedException {
+        int compared = client.volume(name).inSync();
+        ArrayNode ranges = Json.array();
+        long count = 0;
+        boolean undecided = false;
+        long offset = 0;
+        long size;
+        do {
+            JsonNode step = client.verify(name, offset, repair);
+            for (JsonNode range : step.path("votes").isEmpty() ? step.path("differing") : step.path("votes")) {
+                boolean decided = range.path("majority").asBoolean(true);
+                undecided |= !decided;
+                count++;
+                if (isJson()) {
+                    ranges.add(range);
+                } else {
+                    String hosts = range.path("minority")
+                            .valueStream()
+                            .map(JsonNode::asText)
+                            .collect(Collectors.joining(","));
+                    System.out.println("%s %s %s"
+                            .formatted(range.path("offset"), range.path("length"), decided ? hosts : "no-majority")
+                            .strip());
+                }
+            }
+            offset = step.path("endBytes").asLong();
+            size = step.path("diskBytes").asLong();
+            if (offset < size) {
+                printProgress("compared " + StatusText.percent(offset, size));
+            }
+        } while (offset < size);
+
+        boolean isEqual = count == 0 || (repair && !undecided);
+        if (isEqual || isJson()) {
+            ObjectNode result = Json.object()
+                    .put("name", name)
+                    .put("sizeBytes", size)
+                    .put("comparedReplicas", compared)
+                    .put("equal", isEqual);
+            print(
+                    result.set("differing", ranges),
+                    count == 0
+                            ? "%d bytes are the same on the %d replicas that are in sync.".formatted(size, compared)
+                            : "Repaired the listed ranges.");
+        }
+        if (!isEqual) {
+            throw new IOException(
+                    undecided
+                            ? "no majority of the replicas of %s agrees on some ranges; restore them from a backup, or write them again"
+                                    .formatted(name)
+                            : "the replicas of %s differ in the listed ranges; pass --repair to rewrite them"
+                                    .formatted(name));
+        }
+    }
+}

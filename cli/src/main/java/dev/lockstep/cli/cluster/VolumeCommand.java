@@ -1,0 +1,239 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep volume`, and its short commands.
+@Command(
+        name = "volume",
+        description = "Create and manage the replicated volumes of a cluster.",
+        subcommands = {
+            CreateCommand.class,
+            VolumeCommand.ListAll.class,
+            VolumeCommand.Status.class,
+            VolumeCommand.Resize.class,
+            VolumeCommand.Configure.class,
+            VolumeCommand.Move.class,
+            VerifyCommand.class,
+            VolumeCommand.Delete.class,
+            VolumeCommand.Adopt.class
+        },
+        footer = {
+            "",
+            "The commands run on any host. Every host serves every volume, as",
+            "nbd+unix:///NAME?socket=/run/lockstep/cluster.sock.",
+            "",
+            "Examples:",
+            "  lockstep volume create vm1 100G",
+            "  lockstep volume list"
+        })
+public final class VolumeCommand implements Callable<Integer> {
+    @Override
+    public Integer call() {
+        throw new UsageError("a command is required: create, list, status, resize, set, move, verify, delete or adopt");
+    }
+
+    /// Rejects a number of replicas below 1, which the client would take for the default.
+    static int checkReplicas(int replicas) {
+        if (replicas < 1) {
+            throw new UsageError("--replicas must be between 1 and 5");
+        }
+        return replicas;
+    }
+
+    /// A command that acts on one volume.
+    abstract static class Named extends ClientCommand {
+        @Parameters(index = "0", paramLabel = "NAME", description = "The volume's name.")
+        String name = "";
+
+        /// Waits for a requested change if the option says so, and prints the volume.
+        final void finish(ClusterClient client, WaitOption wait) throws IOException, InterruptedException {
+            if (wait.waits()) {
+                awaitSettled(client, name);
+            }
+            print(client.volume(name));
+        }
+    }
+
+    @Command(
+            name = "list",
+            description = "List the volumes.",
+            footer = {"", "Example:", "  lockstep volume list --json"})
+    static final class ListAll extends ClientCommand {
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            ClusterStatus status = client.status();
+            if (status.fault() != null) {
+                printProgress("warning: the list may be out of date: " + status.fault());
+            }
+            print(
+                    RecordJson.tree(status).path("volumes"),
+                    status.volumes().isEmpty() ? "There are no volumes." : StatusText.volumes(status.volumes()));
+        }
+    }
+
+    @Command(
+            name = "status",
+            description = "Show a volume, its replicas and its URI.",
+            footer = {"", "Example:", "  lockstep volume status vm1"})
+    static final class Status extends Named {
+        @Option(names = "--wait", description = "First wait until the volume has all its replicas in sync.")
+        private boolean waits;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            if (waits) {
+                awaitSettled(client, name);
+            }
+            print(client.volume(name));
+        }
+    }
+
+    @Command(
+            name = "resize",
+            description = {"Grow a volume.", "", "An NBD client sees the new size when it connects again."},
+            footer = {"", "Example:", "  lockstep volume resize vm1 200G"})
+    static final class Resize extends Named {
+        @Parameters(
+                index = "1",
+                paramLabel = "SIZE",
+                description = "The new size in bytes, with an optional suffix K, M, G or T.")
+        private Converters.Bytes size = new Converters.Bytes(0);
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            print(client.resize(name, size.count()));
+        }
+    }
+
+    @Command(
+            name = "set",
+            description = "Change the number of a volume's replicas.",
+            footer = {"", "Example:", "  lockstep volume set vm1 --replicas 3"})
+    static final class Configure extends Named {
+        @Option(
+                names = "--replicas",
+                required = true,
+                paramLabel = "N",
+                description = "The number of copies, from 1 to 5.")
+        private int replicas;
+
+        @Mixin
+        private WaitOption wait = new WaitOption();
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            var _ = client.setReplicas(name, checkReplicas(replicas));
+            finish(client, wait);
+        }
+    }
+
+    @Command(
+            name = "move",
+            description = {
+                "Move a replica to another host, while clients keep running.",
+                "",
+                "The old replica is deleted after the new one is in sync."
+            },
+            footer = {"", "Example:", "  lockstep volume move vm1 bravo delta"})
+    static final class Move extends Named {
+        @Parameters(index = "1", paramLabel = "FROM", description = "The host that has the replica.")
+        private String from = "";
+
+        @Parameters(
+                index = "2",
+                arity = "0..1",
+                paramLabel = "TO",
+                description = "The host that receives it. Default: the cluster chooses.")
+        private @Nullable String to;
+
+        @Mixin
+        private WaitOption wait = new WaitOption();
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            var _ = client.move(name, from, to);
+            finish(client, wait);
+        }
+    }
+
+    @Command(
+            name = "delete",
+            description = {
+                "Delete a volume and all its data, permanently.",
+                "",
+                "The command is rejected while the volume has clients or belongs to a guest."
+            },
+            footer = {"", "Example:", "  lockstep volume delete vm1"})
+    static final class Delete extends Named {
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            client.delete(name);
+            print(Json.object().put("deleted", name), "Deleted %s.".formatted(name));
+        }
+    }
+
+    @Command(
+            name = "adopt",
+            description = {
+                "Make the disks of a stopped pair a volume, without a copy.",
+                "",
+                "Both hosts must be in the cluster. Stop both nodes cleanly while they are in sync, and disable their services. The images stay where"
+                        + " they are, and the cluster never deletes them."
+            },
+            footer = {
+                "",
+                "Example:",
+                "  lockstep volume adopt vm1 alpha:/var/lib/lockstep/vm1.raw bravo:/var/lib/lockstep/vm1.raw"
+            })
+    static final class Adopt extends Named {
+        @Parameters(
+                index = "1..2",
+                arity = "2",
+                paramLabel = "HOST:IMAGE",
+                description = "A host of the pair, and the absolute path of its disk.")
+        private List<String> disks = new ArrayList<>();
+
+        @Option(
+                names = "--state",
+                paramLabel = "FILE",
+                description =
+                        "The absolute path of the pair's state file on both hosts, if the pair has the option --state.")
+        private @Nullable String state;
+
+        @Option(
+                names = {"-f", "--format"},
+                paramLabel = "FMT",
+                description = "raw or qcow2. Default: qcow2 for a name that ends in .qcow2, and otherwise raw.")
+        private @Nullable String format;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            print(client.adopt(name, disks.stream().map(this::parse).toList()));
+        }
+
+        private ClusterClient.PairDisk parse(String text) {
+            int colon = text.indexOf(":/");
+            if (colon < 1) {
+                throw new UsageError(
+                        "%s is not HOST:IMAGE with an absolute path; write for example alpha:/var/lib/lockstep/vm1.raw"
+                                .formatted(Names.quote(text)));
+            }
+            return new ClusterClient.PairDisk(text.substring(0, colon), text.substring(colon + 1), state, format);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+package dev.lockstep.cli.demo;
+
+import dev.lockstep.cli.cluster.StatusText;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.colo.PairTls;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Random;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
+
+/// Runs a cluster of four hosts through the loss of one under a client, and verifies every byte.
+final class ClusterDemo {
+    private static final List<String> HOSTS = List.of("alpha", "bravo", "charlie", "delta");
+    private static final int SIZE_BYTES = 32 << 20;
+    private static final int ETCD_PORT = 12_379;
+    private static final Duration STATE_TIMEOUT = Duration.ofMinutes(2);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+
+    /// Makes every run use the same data.
+    private static final long SEED = 20_261_227L;
+
+    private final DemoStage stage;
+    private final String etcd;
+    private final Map<String, DemoStage.Server> servers = new HashMap<>();
+
+    /// The first three parts of the hosts' addresses. They differ between demos that run at once.
+    private final String network;
+
+    ClusterDemo(DemoStage stage, String etcd) {
+        this.stage = stage;
+        this.etcd = etcd;
+        long pid = ProcessHandle.current().pid();
+        this.network = "127.%d.%d.".formatted(1 + (pid >> 8) % 250, pid % 256);
+    }
+
+    void run() throws IOException, InterruptedException {
+        startHosts();
+        VolumeStatus volume;
+        try (ClusterClient cluster = connect(HOSTS.getFirst())) {
+            await(
+                    cluster,
+                    "all hosts are online",
+                    status -> status.fault() == null
+                            && status.hosts().stream()
+                                            .filter(ClusterStatus.HostStatus::online)
+                                            .count()
+                                    == HOSTS.size());
+            stage.print("by default the cluster waits ten minutes for a host to return; shorten that");
+            stage.run("cluster", "set", "--replace-after", "2");
+            stage.run("volume", "create", "vm1", Integer.toString(SIZE_BYTES));
+            stage.run("volume", "create", "vm2", Integer.toString(SIZE_BYTES), "--replicas", "2");
+            await(cluster, "both volumes are in sync", ClusterDemo::isSettled);
+            volume = cluster.volume("vm1");
+        }
+        String victim = Objects.requireNonNull(volume.primary());
+        String spare = HOSTS.stream()
+                .filter(host -> !hasReplica(volume, host))
+                .findFirst()
+                .orElseThrow();
+        use(spare);
+        byte[] model = new byte[SIZE_BYTES];
+        try (ClusterClient cluster = connect(spare);
+                DemoClient client = new DemoClient(cluster.volume("vm1").export(), model, new Random(SEED))) {
+            stage.print(
+                    "a client on %s, which has no replica of vm1, writes: %s".formatted(spare, client.awaitProgress()));
+            DemoStage.Server server = Objects.requireNonNull(servers.get(victim));
+            stage.print("$ kill -9 %d   # %s, the primary of vm1, is lost".formatted(server.pid(), victim));
+            server.kill();
+            stage.print("the client continues on the same connection: " + client.awaitProgress());
+            await(
+                    cluster,
+                    "the replicas of %s are rebuilt on other hosts".formatted(victim),
+                    status ->
+                            isSettled(status) && status.volumes().stream().noneMatch(each -> hasReplica(each, victim)));
+            stage.print("the client is still connected: " + client.awaitProgress());
+            client.finish();
+            stage.print("the client has read all %d bytes back, and they are correct".formatted(model.length));
+        }
+        stage.run("volume", "verify", "vm1");
+        stage.run("cluster", "status");
+        stage.print(
+                "done: no request failed, no acknowledged write was lost, and every volume has all its replicas again");
+    }
+
+    private void startHosts() throws IOException, InterruptedException {
+        String first = HOSTS.getFirst();
+        use(first);
+        String invitation = stage.run(
+                        "cluster", "init", "--name", first, "--etcd-hosts", address(first) + ":" + ETCD_PORT)
+                .lines()
+                .map(String::strip)
+                .filter(line -> line.startsWith("lockstep cluster join "))
+                .findFirst()
+                .orElseThrow();
+        stage.print("starting " + etcd);
+        var _ = stage.launch(List.of(
+                "sh",
+                "-c",
+                "set -a; . \"$1\"; exec \"$0\"",
+                etcd,
+                stage.file(first + "/cluster.etcd/etcd.env").toString()));
+        serve(first);
+
+        try (ClusterClient cluster = connect(first)) {
+            await(
+                    cluster,
+                    "the cluster is founded",
+                    status -> status.fault() == null && !status.hosts().isEmpty());
+        }
+        for (String host : HOSTS.subList(1, HOSTS.size())) {
+            use(host);
+            stage.run(Stream.concat(
+                            Stream.of(invitation.split(" ", -1)).skip(1),
+                            Stream.of("--name", host, "--address", address(host)))
+                    .toArray(String[]::new));
+            serve(host);
+        }
+    }
+
+    private void serve(String host) throws IOException, InterruptedException {
+        servers.put(
+                host,
+                stage.start(
+                                "cluster",
+                                "serve",
+                                "--config",
+                                stage.file(host + "/cluster.host").toString())
+                        .server());
+    }
+
+    /// Runs the following commands on a host.
+    private void use(String host) {
+        stage.export(ServerConfig.DIRECTORY_VARIABLE, stage.file(host).toString());
+    }
+
+    private String address(String host) {
+        return network + (HOSTS.indexOf(host) + 1);
+    }
+
+    private ClusterClient connect(String host) throws IOException, InterruptedException {
+        return ClusterClient.connect(new Address.Unix(stage.file(host + "/cluster.mon")), PairTls.NONE);
+    }
+
+    private static boolean isSettled(ClusterStatus status) {
+        return status.volumes().stream().allMatch(VolumeStatus::settled);
+    }
+
+    private static boolean hasReplica(VolumeStatus volume, String host) {
+        return volume.members().stream().anyMatch(replica -> replica.host().equals(host));
+    }
+
+    /// Waits for a state of the cluster, and prints each change of a volume that is not settled.
+    private void await(ClusterClient cluster, String goal, Predicate<ClusterStatus> isReached)
+            throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + STATE_TIMEOUT.toNanos();
+        Map<String, String> printed = new HashMap<>();
+        while (true) {
+            ClusterStatus status = cluster.status();
+            for (VolumeStatus volume : status.volumes()) {
+                String line = StatusText.progress(volume);
+                if ((!volume.settled() || printed.containsKey(volume.name()))
+                        && !line.equals(printed.put(volume.name(), line))) {
+                    stage.print("  " + line);
+                }
+            }
+            if (isReached.test(status)) {
+                stage.print(goal);
+                return;
+            }
+            if (System.nanoTime() - deadline > 0) {
+                throw new IOException(
+                        "timed out waiting until %s: %s".formatted(goal, String.join("; ", status.attention())));
+            }
+            Thread.sleep(POLL_INTERVAL);
+        }
+    }
+}

@@ -1,0 +1,44 @@
+package dev.lockstep.metrics;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import io.prometheus.metrics.model.snapshots.Labels;
+import java.util.List;
+
+/// Converts the status of a cluster to metrics. Every host exports the whole cluster, as it sees it.
+final class ClusterMetrics {
+    /// The query that only the service of a cluster host has.
+    static final String QUERY = "cluster-status";
+
+    private ClusterMetrics() {}
+
+    static void addTo(Families families, JsonNode status) {
+        Labels cluster = Labels.of("cluster_id", status.path("id").asText());
+        families.gauge("lockstep_cluster_available", cluster, status.hasNonNull("fault") ? 0 : 1);
+        families.gauge(
+                "lockstep_cluster_attention", cluster, status.path("attention").size());
+        for (String kind : List.of("host", "volume", "guest")) {
+            for (JsonNode item : status.path(kind + "s")) {
+                Labels labels = cluster.add(kind, item.path("name").asText());
+                families.gauges("lockstep_cluster_" + kind, labels, item);
+                for (JsonNode replica : item.path("members")) {
+                    families.gauges(
+                            "lockstep_cluster_replica",
+                            labels.add("host", replica.path("host").asText()),
+                            replica);
+                }
+            }
+        }
+    }
+
+    /// Returns one message for each failed replica on the host that reports.
+    static List<String> failures(JsonNode status) {
+        return status.path("volumes")
+                .valueStream()
+                .filter(volume -> volume.path("members")
+                        .valueStream()
+                        .anyMatch(replica -> replica.path("host").equals(status.path("host"))
+                                && replica.path("state").asText().equals("failed")))
+                .map(volume -> volume.path("name").asText() + ": the replica on this host has failed")
+                .toList();
+    }
+}

@@ -1,0 +1,276 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Ports;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Order;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Sets up three hosts and their etcd with `cluster init` and `cluster join`, and runs the commands against them.
+@NeedsPeers
+@Order(1)
+class ClusterCommandsIT {
+    private static final List<String> HOSTS = List.of("alpha", "bravo", "charlie");
+    private static final Duration TIMEOUT = Duration.ofMinutes(2);
+    private static final int ETCD_PORT = 12_379;
+
+    @TempDir
+    private Path directory;
+
+    /// Other runs on this machine get other addresses.
+    private final String network = "127.251.%d.".formatted(Ports.free() % 256);
+
+    private final Map<String, Lockstep> services = new HashMap<>();
+    private final Map<String, Process> etcds = new HashMap<>();
+
+    @RegisterExtension
+    final TestExecutionExceptionHandler attachLogs = (_, failure) -> {
+        services.values().forEach(service -> failure.addSuppressed(new AssertionError(service.toString())));
+        throw failure;
+    };
+
+    @AfterEach
+    void stop() {
+        services.values().forEach(Lockstep::close);
+        etcds.values().forEach(etcd -> etcd.destroyForcibly().onExit().join());
+    }
+
+    @Test
+    void a_cluster_is_set_up_used_and_recovered() throws Exception {
+        setUp();
+        createVolumes();
+        backUpFromEveryHost();
+        changeVolumes();
+        checkMetrics();
+        recoverFromTheLossOfEtcd();
+        removeHost();
+    }
+
+    @Test
+    void a_rejected_set_up_leaves_no_files() throws IOException {
+        String etcd = "etcd://127.0.0.1:" + Ports.free();
+        assertRejected("needs a majority", setUp("alpha", "init --etcd-hosts 127.0.0.1,127.0.0.2"));
+        assertRejected("host name", setUp("alpha", "init --name ../a --etcd-hosts " + address("alpha")));
+        assertRejected("etcd", setUp("alpha", "init --address %s --etcd %s".formatted(address("alpha"), etcd)));
+        assertRejected("not in a cluster", setUp("alpha", "status"));
+        assertEquals(List.of(), files("alpha"));
+    }
+
+    private void setUp() throws IOException {
+        String init = "init --name alpha --etcd-hosts "
+                + HOSTS.stream().map(host -> address(host) + ":" + ETCD_PORT).collect(Collectors.joining(","));
+        // A killed run may have left a key and an unfinished configuration.
+        Files.createDirectories(directory.resolve("alpha"));
+        Files.writeString(directory.resolve("alpha/cluster.psk"), "qemu:12");
+        Files.writeString(directory.resolve("alpha/cluster.host.new"), "name =");
+        String join = joinCommand(setUp("alpha", init));
+        assertEquals(join, joinCommand(setUp("alpha", init)), "a repeated run keeps the key");
+        start("alpha");
+
+        String wrongKey = join.replaceFirst("--key \\w+", "--key " + "0".repeat(64));
+        assertRejected("rejected the key", setUp("bravo", wrongKey + " --name bravo --address " + address("bravo")));
+        assertRejected("is named 'alpha'", setUp("bravo", join + " --name alpha --address " + address("bravo")));
+        assertEquals(List.of(), files("bravo"));
+        for (String host : List.of("bravo", "charlie")) {
+            setUp(host, "%s --name %s --address %s".formatted(join, host, address(host)))
+                    .expectSuccess();
+            start(host);
+        }
+        awaitHosts();
+    }
+
+    private void createVolumes() throws IOException {
+        Tool.runIn(directory, "img", "create", "-f", "qcow2", "base.qcow2", "4M")
+                .expectSuccess();
+        Tool.runIn(directory, "io", "-c", "write -P 7 1M 1M", "base.qcow2").expectSuccess();
+        JsonNode created = json("bravo", "volume create vm1 8M --from base.qcow2 --replicas 2");
+        assertEquals(8 << 20, created.path("sizeBytes").asInt());
+        assertEquals(3, json("alpha", "volume create vm2 4M").path("replicas").asInt());
+        HOSTS.forEach(host -> io(host, "read -P 7 1M 1M"));
+
+        assertRejected("vm1", run("charlie", "volume create vm1 8M"));
+        assertRejected("hosts", run("alpha", "volume create vm3 8M --replicas 4"));
+        assertRejected("volume name", run("alpha", "volume create ../vm3 8M"));
+        assertRejected("larger SIZE", run("alpha", "volume create vm3 1M --from base.qcow2"));
+        assertEquals(List.of("vm1", "vm2"), volumeNames("charlie"));
+    }
+
+    private void backUpFromEveryHost() {
+        for (String host : HOSTS) {
+            String output = run(host, "backup run --volume vm1 --repo backups")
+                    .expectSuccess()
+                    .output();
+            assertTrue(output.contains(host.equals("alpha") ? "full" : "incremental"), output);
+        }
+    }
+
+    private void changeVolumes() throws IOException {
+        assertEquals(
+                16 << 20,
+                json("alpha", "volume resize vm1 16M").path("sizeBytes").asInt());
+        List<String> before = members(json("alpha", "volume status vm1 --wait"));
+        List<String> after = members(json("alpha", "volume move vm1 " + before.getFirst()));
+        assertEquals(
+                HOSTS.stream().filter(host -> !host.equals(before.getFirst())).toList(), after);
+        assertEquals(HOSTS, members(json("bravo", "volume set vm1 --replicas 3")));
+        assertTrue(json("charlie", "volume verify vm1").path("equal").asBoolean());
+
+        String primary = json("alpha", "volume status vm1").path("primary").asText();
+        assertEquals(
+                0, json("alpha", "cluster drain " + primary).path("primaries").asInt());
+        assertEquals(
+                "active",
+                json("alpha", "cluster resume " + primary).path("mode").asText());
+        run("alpha", "volume delete vm2").expectSuccess();
+        assertEquals(List.of("vm1"), volumeNames("alpha"));
+    }
+
+    private void checkMetrics() throws IOException {
+        String metrics = Peer.run(
+                        "curl", "-fsS", "--noproxy", "*", "http://%s:10903/metrics".formatted(address("alpha")))
+                .expectSuccess()
+                .output();
+        for (String file : List.of("monitoring.md", "monitoring/alerts.yml")) {
+            Pattern.compile("lockstep_cluster_(?!guest)[a-z_]*[a-z]\\b")
+                    .matcher(Files.readString(Lockstep.ROOT.resolve("docs").resolve(file)))
+                    .results()
+                    .forEach(name -> assertTrue(metrics.contains(name.group() + "{"), name.group() + " in " + metrics));
+        }
+    }
+
+    private void recoverFromTheLossOfEtcd() throws IOException {
+        etcds.values().forEach(etcd -> etcd.destroyForcibly().onExit().join());
+        io("bravo", "write -P 8 4M 1M");
+        for (String host : HOSTS) {
+            try (Stream<Path> files = Files.list(directory.resolve(host + "/cluster.etcd"))) {
+                Files.move(
+                        files.filter(Files::isDirectory).findFirst().orElseThrow(), directory.resolve(host + ".lost"));
+            }
+            startEtcd(host);
+        }
+        await().atMost(TIMEOUT)
+                .pollInterval(Duration.ofSeconds(1))
+                .untilAsserted(() -> assertEquals(
+                        1, json("alpha", "cluster recover").path("volumes").asInt()));
+        awaitHosts();
+        io("charlie", "read -P 8 4M 1M");
+    }
+
+    private void removeHost() throws IOException {
+        assertRejected("--force", run("alpha", "cluster remove charlie"));
+        json("alpha", "volume set vm1 --replicas 2");
+        run("alpha", "cluster remove charlie").expectSuccess();
+        String status = run("alpha", "cluster status --wait").expectSuccess().output();
+        assertTrue(status.contains("2 of 2 hosts online, 1 of 1 volumes healthy"), status);
+        io("bravo", "read -P 7 1M 1M");
+    }
+
+    private void start(String host) throws IOException {
+        startEtcd(host);
+        Files.writeString(config(host), "heartbeat-timeout = 20\n", StandardOpenOption.APPEND);
+        services.put(
+                host,
+                Lockstep.start("cluster", "serve", "--config", config(host).toString()));
+    }
+
+    private void startEtcd(String host) {
+        etcds.put(
+                host,
+                Peer.start(
+                        directory.resolve(host + ".etcd.log"),
+                        "sh",
+                        "-c",
+                        "set -a; . \"$0\"; exec etcd",
+                        directory.resolve(host + "/cluster.etcd/etcd.env").toString()));
+    }
+
+    private void awaitHosts() {
+        for (String host : HOSTS) {
+            await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(500)).untilAsserted(() -> {
+                JsonNode status = json(host, "cluster status");
+                assertEquals(HOSTS.size(), status.path("hosts").size(), status::toString);
+                assertEquals(0, status.path("attention").size(), status::toString);
+            });
+        }
+    }
+
+    /// Runs a `cluster` command with the host's directory as the configuration directory.
+    private Peer.Result setUp(String host, String command) {
+        return Lockstep.run(
+                Map.of("LOCKSTEP_CONFIG_DIR", directory.resolve(host).toString()),
+                ("cluster " + command).split(" ", -1));
+    }
+
+    private static String joinCommand(Peer.Result init) {
+        return init.expectSuccess().output().replaceFirst("(?s).*  lockstep cluster (join [^\n]*).*", "$1");
+    }
+
+    private Peer.Result run(String host, String command) {
+        return Tool.runIn(directory, (command + " --config " + config(host)).split(" ", -1));
+    }
+
+    private JsonNode json(String host, String command) throws IOException {
+        return Json.parse(run(host, command + " --json").expectSuccess().output());
+    }
+
+    private void io(String host, String command) {
+        Tool.succeed(
+                "io",
+                "-f",
+                "raw",
+                "-c",
+                command,
+                "nbd+unix:///vm1?socket=" + directory.resolve(host + "/cluster.sock"));
+    }
+
+    private List<String> volumeNames(String host) throws IOException {
+        return json(host, "volume list")
+                .valueStream()
+                .map(volume -> volume.path("name").asText())
+                .toList();
+    }
+
+    private static List<String> members(JsonNode volume) {
+        return volume.path("members").findValuesAsText("host").stream().sorted().toList();
+    }
+
+    private static void assertRejected(String cause, Peer.Result result) {
+        String message = result.expectErrorLine();
+        assertTrue(message.contains(cause), message);
+    }
+
+    private List<Path> files(String host) throws IOException {
+        try (Stream<Path> files = Files.walk(directory)) {
+            return files.filter(file -> directory.resolve(host).equals(file.getParent()))
+                    .toList();
+        }
+    }
+
+    private Path config(String host) {
+        return directory.resolve(host + "/cluster.host");
+    }
+
+    private String address(String host) {
+        return network + (HOSTS.indexOf(host) + 1);
+    }
+}

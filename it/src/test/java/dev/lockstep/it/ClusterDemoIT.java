@@ -1,0 +1,31 @@
+package dev.lockstep.it;
+
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.NeedsPeers;
+import java.time.Duration;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+
+/// Runs `lockstep demo cluster`.
+@NeedsPeers
+class ClusterDemoIT {
+    @Test
+    void the_demo_rebuilds_the_replicas_of_a_killed_host() {
+        ProcessBuilder demo =
+                new ProcessBuilder(Lockstep.ROOT.resolve("lockstep").toString(), "demo", "cluster");
+        demo.environment().put("LOCKSTEP_NO_BUILD", "1");
+        String output = Peer.run(demo, Duration.ofMinutes(5)).expectSuccess().output();
+        for (String expected :
+                List.of("$ kill -9", "3 of 4 hosts online, 2 of 2 volumes healthy", "done: no request failed")) {
+            assertTrue(output.contains(expected), output);
+        }
+    }
+
+    @Test
+    void the_demo_explains_how_to_install_etcd() {
+        String message =
+                Lockstep.run("demo", "cluster", "--etcd", "/nonexistent/etcd").expectErrorLine();
+        assertTrue(message.contains("apt-get install etcd-server"), message);
+    }
+}
