@@ -3,9 +3,11 @@ package dev.lockstep.it;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.NeedsPeers;
@@ -41,6 +43,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Random;
+import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -138,6 +141,69 @@ class MemberDataIT {
         awaitInSync("a");
         assertAllHoldTheContent();
         assertEquals(0, untouched.hits());
+    }
+
+    @Test
+    void only_the_listed_hosts_can_write_even_after_a_reconnect_or_a_change_of_primary() throws Exception {
+        try (RemoteDevice old = client("b");
+                ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+            node("a").setWriters(Set.of("b"));
+            assertFenced("a");
+            FaultDevice.Rule slow =
+                    faults("c").add(Fault.delay(Duration.ofMillis(500)).on(Operation.WRITE));
+            Future<?> inFlight = threads.submit(() -> {
+                try {
+                    write(old, 0);
+                } catch (BlockException _) {
+                    // The fence may close the connection before the reply has been sent.
+                }
+                return null;
+            });
+            await().pollInterval(Duration.ofMillis(10)).atMost(TIMEOUT).until(() -> slow.hits() > 0);
+            node("a").setWriters(Set.of("c"));
+            assertAllHoldTheContent();
+            inFlight.get();
+            assertRejected(old);
+            assertFenced("b");
+
+            node("a").switchover("b");
+            awaitInSync("b");
+            assertFenced("a");
+            assertFenced("b");
+        }
+        try (RemoteDevice listed = client("c")) {
+            write(listed, BLOCK);
+        }
+        assertArrayEquals(content, Files.readAllBytes(disk("a")));
+    }
+
+    @Test
+    void a_connection_that_was_fenced_stays_so_when_the_fence_is_lifted() throws Exception {
+        try (RemoteDevice old = client("a")) {
+            write(old, 0);
+            node("a").setWriters(Set.of("b", "c"));
+            assertRejected(old);
+            node("a").setWriters(Set.of());
+            assertRejected(old);
+        }
+        try (RemoteDevice fresh = client("a")) {
+            write(fresh, 0);
+        }
+        assertAllHoldTheContent();
+    }
+
+    /// Checks that a new connection on a host can read, but not write.
+    private void assertFenced(String name) throws IOException {
+        try (RemoteDevice client = client(name)) {
+            assertRejected(client);
+            assertArrayEquals(Arrays.copyOf(content, BLOCK), DiskModel.read(client, 0, BLOCK));
+        }
+    }
+
+    private static void assertRejected(RemoteDevice client) {
+        BlockException e =
+                assertThrows(BlockException.class, () -> client.write(0, ByteBuffer.allocate(BLOCK), WriteFlag.NONE));
+        assertTrue(e.kind() == Kind.DENIED || e.kind() == Kind.READ_ONLY, e::toString);
     }
 
     private void start(String name) throws Exception {
