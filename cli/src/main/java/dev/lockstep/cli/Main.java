@@ -18,6 +18,7 @@ import dev.lockstep.cli.ctl.CtlCommand;
 import dev.lockstep.cli.ctl.TopCommand;
 import dev.lockstep.cli.daemon.DaemonCommand;
 import dev.lockstep.cli.demo.DemoCommand;
+import dev.lockstep.cli.guest.GuestCommand;
 import dev.lockstep.cli.hub.AgentCommand;
 import dev.lockstep.cli.hub.HubCommand;
 import dev.lockstep.cli.img.ImgCommand;
@@ -72,8 +73,8 @@ public final class Main implements Callable<Integer> {
 
     /// The commands, in the order in which the help lists them.
     private static final List<String> COMMANDS = List.of(
-            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "cluster", "volume", "colo", "vm",
-            "hub", "agent", "demo", HELP);
+            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "cluster", "volume", "guest", "colo",
+            "vm", "hub", "agent", "demo", HELP);
 
     /// The commands that replace tools of QEMU and libnbd.
     private static final List<String> DROP_IN_COMMANDS =
@@ -189,6 +190,7 @@ public final class Main implements Callable<Integer> {
             case "backup" -> new BackupCommand();
             case "cluster" -> new ClusterCommand();
             case "volume" -> new VolumeCommand();
+            case "guest" -> new GuestCommand();
             case "colo" -> new ColoCommand();
             case "vm" -> VmCommand.commandLine();
             case "hub" -> new HubCommand();

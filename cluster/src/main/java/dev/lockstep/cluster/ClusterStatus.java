@@ -1,6 +1,7 @@
 package dev.lockstep.cluster;
 
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.guest.GuestStatus;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -20,6 +21,7 @@ public record ClusterStatus(
         long replaceAfterSeconds,
         List<HostStatus> hosts,
         List<VolumeStatus> volumes,
+        List<GuestStatus> guests,
         List<String> attention) {
     /// The status of a host that has not been removed.
     ///

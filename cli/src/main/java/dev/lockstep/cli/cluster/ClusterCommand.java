@@ -8,6 +8,7 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
@@ -97,13 +98,24 @@ public final class ClusterCommand implements Callable<Integer> {
                                     .formatted(Names.quote(host))));
         }
 
-        /// Waits until the host has no primaries and, if it is being evacuated, no replicas.
+        /// Waits until the host has no guests, no primaries and, if it is being evacuated, no replicas.
         final void awaitDrained(ClusterClient client) throws IOException, InterruptedException {
             await(() -> {
                 ClusterStatus status = client.status();
                 ClusterStatus.HostStatus drained = find(status);
                 if (drained.mode() == HostRecord.Mode.ACTIVE) {
                     throw new IOException("the drain of %s was ended by `lockstep cluster resume`".formatted(host));
+                }
+                for (GuestStatus guest : status.guests()) {
+                    if (guest.isActiveOn(host)) {
+                        return "%s still has the guest %s: %s"
+                                .formatted(
+                                        host,
+                                        guest.name(),
+                                        guest.notes().isEmpty()
+                                                ? guest.state()
+                                                : guest.notes().getFirst());
+                    }
                 }
                 if (drained.mode() == HostRecord.Mode.EVACUATED && drained.replicas() > 0) {
                     return "%s has %d replicas left%s"

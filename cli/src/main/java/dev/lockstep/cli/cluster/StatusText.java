@@ -6,6 +6,7 @@ import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
 import java.util.ArrayList;
 import java.util.List;
@@ -50,6 +51,7 @@ public final class StatusText {
                         .put("PROVISIONED", Sizes.human(host.provisionedBytes()))
                         .put("REPLICAS", host.replicas())
                         .put("PRIMARIES", host.primaries())));
+        parts.add(guests(cluster.guests()));
         parts.add(volumes(unsettled));
         parts.add(
                 cluster.attention().isEmpty()
@@ -61,6 +63,17 @@ public final class StatusText {
     private static String state(ClusterStatus.HostStatus host) {
         return (host.online() ? "online" : "offline")
                 + (host.mode() == HostRecord.Mode.ACTIVE ? "" : ", " + host.mode());
+    }
+
+    /// Returns a table with one row for each guest; empty if there are none.
+    public static String guests(List<GuestStatus> guests) {
+        return table(
+                guests,
+                guest -> Json.object()
+                        .put("GUEST", guest.name())
+                        .put("STATE", guest.state())
+                        .put("HOST", guest.host())
+                        .put("VOLUMES", String.join(",", guest.volumes())));
     }
 
     /// Returns a table with one row for each volume; empty if there are none.

@@ -26,7 +26,7 @@ final class GuestAgent implements AutoCloseable {
 
     private final GuestHost host;
     private final GuestCatalog catalog;
-    private final LibvirtHelper libvirt;
+    private final LibvirtHelper libvirt = LibvirtHelper.SYSTEM;
 
     /// Lets one thread at a time open or close `tunnel`.
     private final Semaphore opening = new Semaphore(1);
@@ -37,7 +37,6 @@ final class GuestAgent implements AutoCloseable {
     GuestAgent(GuestHost host, GuestCatalog catalog) {
         this.host = host;
         this.catalog = catalog;
-        libvirt = host.libvirt();
     }
 
     /// Makes a volume of which this host is the primary enforce the guest's writers, and confirms that in the
@@ -169,7 +168,7 @@ final class GuestAgent implements AutoCloseable {
     }
 
     @Override
-    public void close() throws IOException {
+    public void close() {
         opening.acquireUninterruptibly();
         try {
             if (tunnel != null) {

@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
@@ -116,8 +117,12 @@ final class GuestCatalog {
     }
 
     private static void requireUnused(ClusterView view, String volume) throws IOException {
-        if (!view.catalog().volumes().containsKey(volume)) {
+        VolumeRecord record = view.catalog().volumes().get(volume);
+        if (record == null) {
             throw new IOException("there is no volume %s; see `lockstep volume list`".formatted(Names.quote(volume)));
+        }
+        if (record.origin() != null) {
+            throw new IOException("the volume %s is still being created; wait until it is complete".formatted(volume));
         }
         Optional<String> user = view.catalog().guestOf(volume);
         if (user.isPresent()) {

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
@@ -92,8 +91,7 @@ final class GuestCommands {
                         "Stops managing a guest, and leaves it as it is.",
                         Remove.class,
                         Remove::name,
-                        this::remove),
-                Command.query("guest-list", "Returns the status of all guests.", _ -> list()));
+                        this::remove));
     }
 
     private static <A extends Record> Command<A> command(
@@ -108,20 +106,13 @@ final class GuestCommands {
         });
     }
 
-    private JsonNode list() throws IOException, InterruptedException {
-        ClusterView view = catalog.current();
-        ArrayNode list = Json.array();
-        catalog.list(view).forEach(entry -> list.add(RecordJson.tree(GuestStatus.of(entry.guest(), view))));
-        return list;
-    }
-
     private JsonNode add(Add request) throws IOException, InterruptedException {
         if (request.restartAfter() < 1 || request.restartAfter() > RESTART_AFTER_MAX) {
             throw new IOException("--restart-after must be 1 to %d seconds".formatted(RESTART_AFTER_MAX));
         }
         String xml;
         try {
-            xml = host.libvirt().describe(request.name());
+            xml = LibvirtHelper.SYSTEM.describe(request.name());
         } catch (IOException e) {
             throw new IOException(
                     "libvirt on %s: %s. Run this command on the host where the domain is defined"
@@ -132,11 +123,11 @@ final class GuestCommands {
         Definition definition = domain.definition();
         ClusterView view = catalog.current();
         if (catalog.find(view, definition.name()).isEmpty()
-                && !host.libvirt().state(definition).isActive()) {
+                && !LibvirtHelper.SYSTEM.state(definition).isActive()) {
             requireNoClients(definition, view);
         }
         catalog.add(definition, host.name());
-        host.libvirt().define(definition);
+        LibvirtHelper.SYSTEM.define(definition);
         ObjectNode status = awaitRequested(definition.name(), request.timeout());
         domain.warnings().forEach(status.putArray("warnings")::add);
         return status;

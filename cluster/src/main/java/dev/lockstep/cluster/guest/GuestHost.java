@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.guest;
 
 import dev.lockstep.colo.PairTls;
+import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Optional;
@@ -8,9 +9,16 @@ import java.util.Set;
 
 /// What guests use of a host's service.
 ///
-/// @param socket the NBD socket, which has the same path on all hosts
+/// @param export the NBD socket, which must have the same path on all hosts
 /// @hidden
-public record GuestHost(String name, Path socket, PairTls tls, LibvirtHelper libvirt, Volumes volumes) {
+public record GuestHost(String name, Address export, PairTls tls, Volumes volumes) {
+    Path socket() throws IOException {
+        if (export instanceof Address.Unix(Path path)) {
+            return path;
+        }
+        throw new IOException("guests need a Unix socket, but this host exports the volumes at " + export);
+    }
+
     /// The volumes of the cluster, as one host reaches them. Implementations are thread-safe.
     public interface Volumes {
         /// Returns the hosts that may write to a volume if this host is its primary; otherwise empty. It does

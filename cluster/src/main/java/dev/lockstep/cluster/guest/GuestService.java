@@ -134,7 +134,7 @@ public final class GuestService implements AutoCloseable {
         try {
             while (!closed) {
                 try {
-                    host.libvirt().watch(uuids -> {
+                    LibvirtHelper.SYSTEM.watch(uuids -> {
                         active = uuids;
                         wakeUp();
                     });
@@ -151,7 +151,7 @@ public final class GuestService implements AutoCloseable {
     }
 
     @Override
-    public void close() throws IOException {
+    public void close() {
         closed = true;
         wake.signal();
         agent.close();

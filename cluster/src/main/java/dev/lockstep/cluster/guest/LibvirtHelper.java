@@ -16,11 +16,9 @@ import java.util.function.Consumer;
 
 /// The client of `packaging/hooks/guest-helper`, which describes the protocol and limits the time of each
 /// request. Thread-safe; an interrupt ends a call.
-///
-/// @hidden
-public record LibvirtHelper(Path socket) {
-    /// The socket of `lockstep-guest.socket`.
-    public static final Path SOCKET = Path.of("/run/lockstep-guest.sock");
+record LibvirtHelper(Path socket) {
+    /// The helper behind `lockstep-guest.socket`.
+    static final LibvirtHelper SYSTEM = new LibvirtHelper(Path.of("/run/lockstep-guest.sock"));
 
     /// Keeps a guest's record below etcd's limit for a request.
     private static final int MAX_REPLY_BYTES = 512 << 10;

@@ -152,7 +152,11 @@ final class MigrationTunnel implements AutoCloseable {
     }
 
     @Override
-    public void close() throws IOException {
-        listener.close();
+    public void close() {
+        try {
+            listener.close();
+        } catch (IOException e) {
+            LOG.debug("cannot close the listener for migrations: {}", e.toString());
+        }
     }
 }

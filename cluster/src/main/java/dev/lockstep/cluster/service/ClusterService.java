@@ -7,6 +7,8 @@ import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.guest.GuestHost;
+import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.control.command.Command;
@@ -38,6 +40,7 @@ public final class ClusterService implements AutoCloseable {
     private final Planning planning;
     private final VolumeWorkers workers;
     private final VolumeCreation creation;
+    private final GuestService guests;
 
     private ClusterService(LocalHost host, NodeHost nodes) {
         this.host = host;
@@ -46,6 +49,11 @@ public final class ClusterService implements AutoCloseable {
         planning = new Planning(host);
         workers = new VolumeWorkers(host, name -> new VolumeWorker(name, host, nodes, peers, planning::lost));
         creation = new VolumeCreation(host, nodes, peers);
+        HostConfig config = host.config();
+        guests = new GuestService(
+                new GuestHost(
+                        config.name(), config.export(), config.tls(), new GuestVolumes(nodes, host.store(), client())),
+                host.store());
     }
 
     /// Starts the service, and returns when it listens.
@@ -82,7 +90,8 @@ public final class ClusterService implements AutoCloseable {
     }
 
     private void run() throws IOException, InterruptedException {
-        register(new HostCommands(host, peers, workers).commands());
+        register(new HostCommands(host, peers, workers, guests).commands());
+        register(guests.commands());
         register(new VolumeCommands(host, nodes, peers, creation).commands());
         Address socket = host.config().control();
         if (socket != null) {
@@ -93,6 +102,7 @@ public final class ClusterService implements AutoCloseable {
         workers.start();
         planning.start();
         creation.start();
+        guests.start();
     }
 
     /// Waits until this host has joined and holds its lease.
@@ -138,6 +148,7 @@ public final class ClusterService implements AutoCloseable {
 
     private void stopDeciding() {
         control.close();
+        guests.close();
         planning.close();
         creation.close();
         workers.stop();

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -57,11 +58,13 @@ final class HostCommands {
     private final LocalHost host;
     private final Peers peers;
     private final VolumeWorkers workers;
+    private final GuestService guests;
 
-    HostCommands(LocalHost host, Peers peers, VolumeWorkers workers) {
+    HostCommands(LocalHost host, Peers peers, VolumeWorkers workers, GuestService guests) {
         this.host = host;
         this.peers = peers;
         this.workers = workers;
+        this.guests = guests;
     }
 
     List<Command<?>> commands() {
@@ -112,7 +115,7 @@ final class HostCommands {
     private ClusterStatus status() throws InterruptedException {
         ClusterView view = host.newestView();
         return new StatusBuilder(view, peers.reports(view), host.config().export())
-                .cluster(host.name(), host.fault(view));
+                .cluster(host.name(), host.fault(view), guests.status(view));
     }
 
     /// Returns a host that has not been removed.

@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
@@ -41,7 +42,7 @@ final class StatusBuilder {
     /// Returns the status of the cluster.
     ///
     /// @param fault why this host can change nothing; null if it can
-    ClusterStatus cluster(String self, @Nullable String fault) {
+    ClusterStatus cluster(String self, @Nullable String fault, List<GuestStatus> guests) {
         Catalog catalog = view.catalog();
         List<VolumeStatus> volumes =
                 catalog.volumes().values().stream().map(this::volume).toList();
@@ -54,6 +55,8 @@ final class StatusBuilder {
         catalog.presentHosts().forEach(host -> attention.addAll(hostNotes(host)));
         volumes.forEach(volume ->
                 volume.notes().forEach(note -> attention.add("volume %s: %s".formatted(volume.name(), note))));
+        guests.forEach(guest ->
+                guest.notes().forEach(note -> attention.add("guest %s: %s".formatted(guest.name(), note))));
         return new ClusterStatus(
                 catalog.clusterId(),
                 self,
@@ -62,6 +65,7 @@ final class StatusBuilder {
                 catalog.version() == 0 ? 0 : catalog.settings().replaceAfterSeconds(),
                 hosts,
                 volumes,
+                guests,
                 attention);
     }
 

@@ -1,0 +1,216 @@
+package dev.lockstep.cli.guest;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.cluster.StatusText;
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep guest` and its subcommands, each of which runs one command of the host's monitor.
+///
+/// @hidden
+@Command(
+        name = "guest",
+        description = "Keep libvirt guests running on the hosts of a cluster.",
+        subcommands = {
+            GuestCommand.Add.class,
+            GuestCommand.ListGuests.class,
+            GuestCommand.Start.class,
+            GuestCommand.Stop.class,
+            GuestCommand.Migrate.class,
+            GuestCommand.Remove.class
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep guest add vm1             make the domain vm1 highly available",
+            "  lockstep guest list                show each guest's state and host",
+            "  lockstep guest migrate vm1 bravo   move it to the host bravo"
+        })
+public final class GuestCommand implements Callable<Integer> {
+    private static final String JSON = "Print the result as JSON.";
+
+    @Override
+    public Integer call() {
+        throw new UsageError("a command is required: add, list, start, stop, migrate or remove");
+    }
+
+    /// A command that stores a request for one guest, and waits for its result.
+    abstract static class Request implements Callable<Integer> {
+        @Parameters(index = "0", paramLabel = "DOMAIN", description = "The name of the libvirt domain.")
+        private String name = "";
+
+        @Mixin
+        private ClusterOption cluster = new ClusterOption();
+
+        @Option(names = "--json", description = JSON)
+        private boolean json;
+
+        @Option(
+                names = "--timeout",
+                paramLabel = "SECONDS",
+                description =
+                        "How long to wait for the result; 0 for no wait. The request remains in effect afterwards."
+                                + " Default: 120, or 3600 for a migration.")
+        private @Nullable Integer timeout;
+
+        final int run(String verb, ObjectNode arguments, int defaultTimeout) throws IOException, InterruptedException {
+            int seconds = timeout == null ? defaultTimeout : timeout;
+            if (seconds < 0) {
+                throw new UsageError("--timeout must not be negative");
+            }
+            JsonNode status =
+                    cluster.execute("guest-" + verb, arguments.put("name", name).put("timeout", seconds));
+            status.path("warnings")
+                    .forEach(it -> System.err.printf("lockstep guest %s: warning: %s%n", verb, it.asText()));
+            String state = status.path("state").asText();
+            String place = status.has("host") && !state.equals("stopped")
+                    ? " on " + status.path("host").asText()
+                    : "";
+            System.out.println(json ? Json.text(status) : status.path("name").asText() + ": " + state + place);
+            return 0;
+        }
+
+        final int run(String verb, ObjectNode arguments) throws IOException, InterruptedException {
+            return run(verb, arguments, 120);
+        }
+    }
+
+    @Command(
+            name = "add",
+            description = {
+                "Make a libvirt domain highly available, and start it.",
+                "",
+                "Run it on the host where the domain is defined or running. Every writable disk must be a volume of the"
+                        + " cluster. From now on, these volumes accept writes only from the guest's host. After `virsh"
+                        + " edit`, run it again to store the new definition."
+            },
+            footer = {"", "Example:", "  lockstep guest add vm1"})
+    static final class Add extends Request {
+        @Option(
+                names = "--restart-after",
+                paramLabel = "SECONDS",
+                description = "How long the guest's host may be offline before another host restarts the guest. Allow"
+                        + " for a restart of the service. Default: 30.")
+        private @Nullable Integer restartAfter;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run(
+                    "add", restartAfter == null ? Json.object() : Json.object().put("restart-after", restartAfter));
+        }
+    }
+
+    @Command(
+            name = "start",
+            description = "Start a guest, and keep it running.",
+            footer = {"", "Example:", "  lockstep guest start vm1"})
+    static final class Start extends Request {
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("start", Json.object());
+        }
+    }
+
+    @Command(
+            name = "stop",
+            description = "Shut a guest down, and keep it off.",
+            footer = {"", "Example:", "  lockstep guest stop vm1"})
+    static final class Stop extends Request {
+        @Option(
+                names = "--force",
+                description = "Power the guest off at once. It loses the data that it has not written.")
+        private boolean force;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("stop", Json.object().put("force", force));
+        }
+    }
+
+    @Command(
+            name = "migrate",
+            description = "Move a running guest to another host, with its memory.",
+            footer = {"", "Example:", "  lockstep guest migrate vm1 bravo"})
+    static final class Migrate extends Request {
+        @Parameters(
+                index = "1",
+                arity = "0..1",
+                paramLabel = "HOST",
+                description = "The destination. By default the cluster chooses.")
+        private @Nullable String host;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("migrate", host == null ? Json.object() : Json.object().put("to", host), 3600);
+        }
+    }
+
+    @Command(
+            name = "remove",
+            description = {
+                "Stop managing a guest.",
+                "",
+                "A running guest keeps running. Its volumes are kept, and accept writes from all hosts again."
+            },
+            footer = {"", "Example:", "  lockstep guest remove vm1"})
+    static final class Remove extends Request {
+        @Option(
+                names = "--force",
+                description = "Proceed although an old instance may run on an offline host. Power that host off first.")
+        private boolean force;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return run("remove", Json.object().put("force", force));
+        }
+    }
+
+    @Command(
+            name = "list",
+            description = "Show the state and the host of each guest.",
+            footer = {"", "Example:", "  lockstep guest list"})
+    static final class ListGuests implements Callable<Integer> {
+        @Mixin
+        private ClusterOption cluster = new ClusterOption();
+
+        @Option(names = "--json", description = JSON)
+        private boolean json;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            List<GuestStatus> guests;
+            try (ClusterClient client = cluster.client()) {
+                ClusterStatus status = client.status();
+                if (status.fault() != null) {
+                    System.err.println("lockstep guest list: warning: the list may be out of date: " + status.fault());
+                }
+                guests = status.guests();
+            }
+            if (json) {
+                System.out.println(Json.text(Json.array()
+                        .addAll(guests.stream().map(RecordJson::tree).toList())));
+                return 0;
+            }
+            System.out.println(
+                    guests.isEmpty()
+                            ? "The cluster has no guests; see `lockstep guest add`."
+                            : StatusText.guests(guests));
+            guests.forEach(guest -> guest.notes().forEach(note -> System.out.println(guest.name() + ": " + note)));
+            return 0;
+        }
+    }
+}

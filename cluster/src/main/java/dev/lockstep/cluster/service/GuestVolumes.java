@@ -1,0 +1,43 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.guest.GuestHost;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.colo.node.ReplicaNode;
+import java.io.IOException;
+import java.util.Optional;
+import java.util.Set;
+
+/// Lets guests fence the volumes of which this host is the primary.
+record GuestVolumes(NodeHost nodes, CatalogStore store, ClusterClient client) implements GuestHost.Volumes {
+    @Override
+    public Optional<Set<String>> writers(String volume) {
+        return nodes.replica(volume)
+                .flatMap(ReplicaNode::membership)
+                .filter(record -> record.primary().equals(nodes.member().name()))
+                .map(Membership::writers);
+    }
+
+    @Override
+    public void setWriters(String volume, Set<String> hosts) throws IOException, InterruptedException {
+        ClusterView view = store.view();
+        long stored = Optional.ofNullable(view.catalog().volumes().get(volume))
+                .flatMap(view::membership)
+                .map(Membership::version)
+                .orElse(Long.MAX_VALUE);
+        // A primary that has been replaced unawares would report success if its own copy had these writers.
+        ReplicaNode node = nodes.replica(volume)
+                .filter(it ->
+                        it.membership().filter(own -> own.version() >= stored).isPresent())
+                .orElseThrow(() -> new IOException("this host does not have its newest membership record"));
+        node.setWriters(hosts);
+    }
+
+    @Override
+    public int clients(String volume) throws IOException, InterruptedException {
+        return client.volume(volume).clients();
+    }
+}
