@@ -202,6 +202,14 @@ final class PeerLink implements AutoCloseable {
             // The peer's host may have restarted without closing the connection.
             connection.close();
             throw e;
+        } catch (QmpException e) {
+            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND && connection.isHost()) {
+                // The connection was made before the host had started its replica, and would never reach it.
+                connection.close();
+                throw new IOException(
+                        "the host at %s does not run a replica of this volume".formatted(peer.monitor()), e);
+            }
+            throw e;
         }
     }
 
