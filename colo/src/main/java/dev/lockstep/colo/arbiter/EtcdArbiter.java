@@ -87,7 +87,10 @@ public final class EtcdArbiter implements Arbiter {
 
     @Override
     public boolean confirms(Nonce volume, Membership record) throws IOException, InterruptedException {
-        return shared.confirms(volume, record, () -> requireNoAlarm(alarm(readPrefix())));
+        if (shared.isShared()) {
+            ping();
+        }
+        return shared.confirms(volume, record);
     }
 
     @Override
@@ -276,7 +279,11 @@ public final class EtcdArbiter implements Arbiter {
 
     @Override
     public void ping() throws IOException, InterruptedException {
-        Etcd.Observed _ = readPrefix();
+        if (shared.isShared()) {
+            shared.requireHealth(() -> requireNoAlarm(alarm(readPrefix())));
+        } else {
+            Etcd.Observed _ = readPrefix();
+        }
     }
 
     private Etcd.Observed readPrefix() throws IOException, InterruptedException {

@@ -8,6 +8,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
@@ -21,14 +22,14 @@ final class SharedEtcd implements EtcdMirror.Listener {
     /// How long the outcome of a health check applies.
     private static final long HEALTH_NANOS = TimeUnit.SECONDS.toNanos(2);
 
-    /// Guards: CLIENTS, and `users` and `mirror` of each.
+    /// Guards: CLIENTS, and changes of `users` and `mirror` of each.
     private static final ReentrantLock LOCK = new ReentrantLock();
 
     private static final Map<ArbiterOptions, SharedEtcd> CLIENTS = new HashMap<>();
 
     final Etcd etcd;
     private final ArbiterOptions options;
-    private int users;
+    private final AtomicInteger users = new AtomicInteger();
     private @Nullable EtcdMirror mirror;
 
     /// The valid records, by their keys.
@@ -57,7 +58,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
                 shared = new SharedEtcd(options);
                 CLIENTS.put(options, shared);
             }
-            shared.users++;
+            shared.users.incrementAndGet();
             return shared;
         } finally {
             LOCK.unlock();
@@ -67,7 +68,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
     void release() {
         LOCK.lock();
         try {
-            if (--users == 0) {
+            if (users.decrementAndGet() == 0) {
                 CLIENTS.remove(options);
                 if (mirror != null) {
                     mirror.close();
@@ -80,13 +81,22 @@ final class SharedEtcd implements EtcdMirror.Listener {
     }
 
     /// Whether the watch has reported this record last. It begins the watch if that is worthwhile.
-    ///
-    /// @param check runs on behalf of all nodes, at most every 2 s
-    /// @throws IOException if the last check has failed
-    boolean confirms(Nonce volume, Membership record, HealthCheck check) throws IOException, InterruptedException {
-        if (!watching && !startWatching()) {
-            return false;
+    boolean confirms(Nonce volume, Membership record) {
+        if (!watching) {
+            startWatching();
         }
+        return watching && record.equals(records.get(PairKeys.key(volume, PairKeys.MEMBERS)));
+    }
+
+    /// Whether more than one node uses the client.
+    boolean isShared() {
+        return users.get() > 1;
+    }
+
+    /// Runs a check on behalf of all nodes, unless one has begun in the last 2 s.
+    ///
+    /// @throws IOException if the last check has failed
+    void requireHealth(HealthCheck check) throws IOException, InterruptedException {
         long checked = checkedNanos.get();
         if (System.nanoTime() - checked >= HEALTH_NANOS && checkedNanos.compareAndSet(checked, System.nanoTime())) {
             try {
@@ -100,16 +110,15 @@ final class SharedEtcd implements EtcdMirror.Listener {
         if (reason != null) {
             throw new IOException(reason);
         }
-        return watching && record.equals(records.get(PairKeys.key(volume, PairKeys.MEMBERS)));
     }
 
-    private boolean startWatching() {
+    private void startWatching() {
         LOCK.lock();
         try {
-            if (mirror == null && users > 1) {
+            if (mirror == null && isShared()) {
                 mirror = new EtcdMirror(etcd, PREFIX, this);
             }
-            return mirror != null;
+
         } finally {
             LOCK.unlock();
         }

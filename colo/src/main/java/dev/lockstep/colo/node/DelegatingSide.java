@@ -29,7 +29,7 @@ public abstract class DelegatingSide implements Side {
 
     /// Returns the rejection of a resize by a node with a fixed role.
     protected static QmpException fixedSize() {
-        return new QmpException(ReplicaNode.FIXED_SIZE);
+        return new QmpException(NodeResize.FIXED_SIZE);
     }
 
     @Override

@@ -53,9 +53,6 @@ public final class NodeOptions {
 
     private static final Duration FENCE_DELAY_DEFAULT = Duration.ofSeconds(10);
 
-    /// Two heartbeat intervals and a margin.
-    private static final Duration HEARTBEAT_TIMEOUT_MIN = Duration.ofMillis(500);
-
     final String name;
     final Disks disks;
     final Optional<Role> role;
@@ -120,8 +117,8 @@ public final class NodeOptions {
         clientTimeoutNanos = given.clientTimeout
                 .map(Duration::toNanos)
                 .orElse(expires ? CLIENT_TIMEOUT_DEFAULT.toNanos() : Long.MAX_VALUE);
-        checkAddresses(given.insecure || tls.isOn());
-        checkCombinations(given);
+        NodeOptionRules.checkAddresses(this, given.insecure || tls.isOn());
+        NodeOptionRules.checkCombinations(this, given);
         check(given.members.self().isEmpty() || given.peerTarget == null, "--member and --peer exclude each other");
         MemberRules.check(this);
     }
@@ -145,7 +142,7 @@ public final class NodeOptions {
         return value;
     }
 
-    private static void check(boolean valid, String message) {
+    static void check(boolean valid, String message) {
         if (!valid) {
             throw new IllegalArgumentException(message);
         }
@@ -191,58 +188,6 @@ public final class NodeOptions {
         return new MemberSettings(given.members.self(), members, given.minReplicas);
     }
 
-    private void checkAddresses(boolean protectedOrAllowed) {
-        OptionRules.checkName(name);
-        OptionRules.checkPrivate("--monitor", monitor, protectedOrAllowed);
-        OptionRules.checkDistinct("--export", export, "--monitor", monitor);
-        if (listen != null) {
-            OptionRules.checkPrivate("--listen", listen, protectedOrAllowed);
-            OptionRules.checkDistinct("--listen", listen, "--export", export);
-            OptionRules.checkDistinct("--listen", listen, "--monitor", monitor);
-        }
-        if (peer != null) {
-            check(
-                    peer.target().export().equals(name),
-                    "--secondary names the export '%s', but --name is '%s'; they must be equal"
-                            .formatted(peer.target().export(), name));
-            OptionRules.checkNotOwn("the peer's monitor", peer.monitor(), "--monitor", monitor);
-            if (listen != null) {
-                OptionRules.checkNotOwn("--peer", peer.target().address(), "--listen", listen);
-            }
-        }
-    }
-
-    private void checkCombinations(Builder given) {
-        Mode mode = settings.mode().mode();
-        OptionRules.checkTimeout(ioTimeout);
-        check(resyncRate >= 0, "--resync-rate must not be negative");
-        check(verifyEvery == null || verifyEvery.isPositive(), "--verify-every must be positive");
-        check(
-                given.heartbeatTimeout.compareTo(HEARTBEAT_TIMEOUT_MIN) >= 0,
-                "--heartbeat-timeout must be at least 0.5 seconds");
-        check(hookTimeout.isPositive(), "--hook-timeout must be greater than zero");
-        check(clientTimeoutNanos > 0, "--client-timeout must be greater than zero");
-        check(
-                mode != Mode.SYNC || (given.checkpointEvery.isEmpty() && given.onFullBuffers.isEmpty()),
-                "--mode sync takes no checkpoints; remove --checkpoint-every and --on-full-buffers, or pass --mode checkpoint");
-        check(
-                mode != Mode.COLO || settings.checkpoints().equals(Checkpoints.WHEN_ASKED),
-                "in --mode colo only the VM manager takes checkpoints; remove --checkpoint-every and --on-full-buffers checkpoint");
-        check(
-                mode == Mode.SYNC || listen == null || given.buffers != null,
-                "%s mode needs --buffers DIR or --buffers ram".formatted(mode.label()));
-        check(given.buffers != null || given.bufferLimit.isEmpty(), "--buffer-limit needs --buffers");
-        check(given.buffers == null || listen != null, "a node that is always the primary has no --buffers");
-        if (given.buffers != null) {
-            OptionRules.checkBufferLimit(buffers.limitBytes());
-        }
-        check(listen == null || sync == SyncMode.UNSPECIFIED, "--sync is only for a node that starts as the primary");
-        check(listen != null || keepDiverged == null, "--keep-diverged is only for a node that can be the secondary");
-        check(
-                !primaryFollowsWriter || (settings.negotiates() && mode != Mode.COLO),
-                "--primary-follows-writer needs `colo node` in sync or checkpoint mode");
-    }
-
     /// Collects the options of a node.
     public static final class Builder {
         private final String name;
@@ -256,10 +201,13 @@ public final class NodeOptions {
         private @Nullable NbdUri peerTarget;
         private @Nullable Address peerMonitor;
         private @Nullable Path state;
-        private @Nullable Buffers buffers;
-        private Optional<Long> bufferLimit = Optional.empty();
-        private Optional<Duration> checkpointEvery = Optional.empty();
-        private Optional<OnFullBuffers> onFullBuffers = Optional.empty();
+
+        @Nullable
+        Buffers buffers;
+
+        Optional<Long> bufferLimit = Optional.empty();
+        Optional<Duration> checkpointEvery = Optional.empty();
+        Optional<OnFullBuffers> onFullBuffers = Optional.empty();
         private OnPeerLoss onPeerLoss = OnPeerLoss.CONTINUE;
         private SyncMode sync = SyncMode.UNSPECIFIED;
         private MemberSettings members = MemberSettings.NONE;
@@ -269,7 +217,7 @@ public final class NodeOptions {
         private Duration clearInterval = Duration.ofSeconds(20);
         private @Nullable Duration verifyEvery;
         private Duration ioTimeout = OptionRules.IO_TIMEOUT_DEFAULT;
-        private Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
+        Duration heartbeatTimeout = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
         private Optional<Duration> clientTimeout = Optional.empty();
         private Duration hookTimeout = HOOK_TIMEOUT_DEFAULT;
         private boolean primaryFollowsWriter;

@@ -1,11 +1,8 @@
 package dev.lockstep.colo.node;
 
-import static dev.lockstep.block.Units.SECTOR_BYTES;
-
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.PairNodes;
@@ -16,7 +13,6 @@ import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.Membership;
-import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
@@ -29,9 +25,6 @@ import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
-import java.nio.channels.FileChannel;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -54,10 +47,6 @@ public final class ReplicaNode implements Side {
 
     /// How long a command that needs a running pair waits for one, after a start or a role change.
     private static final Duration PAIRING_TIMEOUT = Duration.ofSeconds(15);
-
-    /// Why a node with a fixed role rejects a resize.
-    static final String FIXED_SIZE = "only nodes started with `lockstep colo node` can be resized while they run;"
-            + " stop both nodes, and run `lockstep img resize` on each";
 
     private final NodeOptions options;
     private final Closer resources;
@@ -387,60 +376,7 @@ public final class ReplicaNode implements Side {
 
     @Override
     public long grow(String disk, long bytes) throws IOException, InterruptedException {
-        if (!options.settings.negotiates()) {
-            throw new QmpException(FIXED_SIZE);
-        }
-        PairNodes.Part part = nodes.part(disk);
-        if (part.edge().size() >= bytes) {
-            return part.edge().size();
-        }
-        boolean zeroed = checkGrowth(part, bytes);
-        if (actor.node().role() == Role.PRIMARY) {
-            awaitRunningPair();
-        }
-        ReplicaState node = actor.node();
-        if (node.role() == Role.SECONDARY) {
-            Message.Reply _ = actor.call(new Message.Grow(disk, bytes));
-        } else if (node.hasMembers()
-                || node.state() == State.RUNNING
-                || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
-            actor.order(new Order.Resize(disk, bytes, zeroed));
-        } else {
-            throw new QmpException("a resize needs a running pair, and this node is "
-                    + node.state().label());
-        }
-        return nodes.part(disk).edge().size();
-    }
-
-    private boolean peerHasGrown(String disk, long bytes) throws InterruptedException {
-        try {
-            return executor.peer().diskSize(disk) >= bytes;
-        } catch (IOException _) {
-            return false;
-        }
-    }
-
-    /// Rejects a resize that is known to fail, and returns whether the added range will read as zeroes.
-    private static boolean checkGrowth(PairNodes.Part part, long bytes) throws IOException {
-        if (bytes % SECTOR_BYTES != 0) {
-            throw new QmpException(
-                    "%d bytes are not a whole number of sectors; give a multiple of 512".formatted(bytes));
-        }
-        if (!(part.edge().device() instanceof Resizable)) {
-            throw new QmpException(
-                    "%s has a format whose size is fixed".formatted(part.disk().image()));
-        }
-        Path file = part.disk().file();
-        if (file == null || Files.isRegularFile(file) || part.edge().placesOnWrite()) {
-            return true;
-        }
-        try (FileChannel volume = FileChannel.open(file)) {
-            if (volume.size() != bytes) {
-                throw new QmpException("%s is a device of %d bytes; extend it to the new size first, on both hosts"
-                        .formatted(file, volume.size()));
-            }
-        }
-        return false;
+        return new NodeResize(options, executor, nodes).grow(disk, bytes, this::awaitRunningPair);
     }
 
     /// Gives a node that is the primary, or was when it stopped, the time to join its peer.

@@ -55,6 +55,8 @@ public final class VolumeProtocol {
     /// The members that a node knows.
     record Members(long version, List<Member> members) {}
 
+    private record Reply(@Nullable Offer offer, Optional<Membership> membership, JsonNode json) {}
+
     private record Query(
             @Argument("Whether the host that asks has clients.")
             boolean clients,
@@ -79,6 +81,10 @@ public final class VolumeProtocol {
     private final Supplier<@Nullable PrimaryVolume> primary;
     private final Supplier<Optional<Membership>> membership;
     private final Signal changed = new Signal();
+
+    /// The last reply to a query, which every other host repeats at each tick.
+    private volatile @Nullable Reply lastReply;
+
     private volatile long clientsSeenNanos = System.nanoTime() - CLIENTS_NANOS;
 
     /// @param primary supplies the node's volume, or null while the node is not a serving primary
@@ -121,8 +127,20 @@ public final class VolumeProtocol {
             boolean _ = changed.await(() -> offer() != null, Timing.TICK_NANOS);
         }
         Offer offer = offer();
+        Optional<Membership> record = membership.get();
+        Reply reply = lastReply;
+        if (reply == null
+                || !Objects.equals(reply.offer(), offer)
+                || !reply.membership().equals(record)) {
+            reply = new Reply(offer, record, encode(offer, record));
+            lastReply = reply;
+        }
+        return reply.json();
+    }
+
+    private JsonNode encode(@Nullable Offer offer, Optional<Membership> known) {
         ObjectNode json = Json.object().put("pair", pair).put("serving", offer != null);
-        membership.get().ifPresent(record -> {
+        known.ifPresent(record -> {
             ArrayNode members = json.put("members-version", record.version()).putArray("members");
             record.members()
                     .forEach(it -> members.addObject()

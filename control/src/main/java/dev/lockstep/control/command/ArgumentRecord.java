@@ -11,6 +11,7 @@ import dev.lockstep.qmp.ArgumentType.TextOr;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.Parameter;
 import java.io.IOException;
+import java.lang.reflect.Constructor;
 import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
@@ -36,16 +37,45 @@ import org.jspecify.annotations.Nullable;
 public final class ArgumentRecord<A extends Record> {
     private static final String WHOLE = "all";
 
+    /// A host has a monitor for each volume, and reads the arguments of some commands thousands of times a second.
+    private static final ClassValue<ArgumentRecord<?>> KNOWN = new ClassValue<>() {
+        @Override
+        protected ArgumentRecord<?> computeValue(Class<?> type) {
+            return new ArgumentRecord<>(type.asSubclass(Record.class));
+        }
+    };
+
     private final Class<A> type;
     private final RecordComponent[] components;
+    private final List<String> labels;
+
+    // Computed at their first use.
+    private volatile @Nullable List<Parameter> parameters;
+    private volatile @Nullable Constructor<A> constructor;
 
     public ArgumentRecord(Class<A> type) {
         this.type = type;
         this.components = type.getRecordComponents();
+        this.labels = Arrays.stream(components).map(ArgumentRecord::label).toList();
+    }
+
+    /// Returns the shared instance for a record.
+    @SuppressWarnings("unchecked")
+    static <A extends Record> ArgumentRecord<A> of(Class<A> type) {
+        return (ArgumentRecord<A>) KNOWN.get(type);
     }
 
     /// Returns the schema type of the record.
     public Structure structure(String name) {
+        List<Parameter> members = parameters;
+        if (members == null) {
+            members = List.copyOf(describeMembers());
+            parameters = members;
+        }
+        return new Structure(name, members, Arrays.stream(components).anyMatch(this::isWhole));
+    }
+
+    private List<Parameter> describeMembers() {
         List<Parameter> members = new ArrayList<>();
         for (RecordComponent component : components) {
             if (isBase(component)) {
@@ -61,31 +91,40 @@ public final class ArgumentRecord<A extends Record> {
                         annotation == null ? "" : meaning(annotation)));
             }
         }
-        return new Structure(name, members, Arrays.stream(components).anyMatch(this::isWhole));
+        return members;
     }
 
     /// Creates the record from an object that matches [#structure].
     A read(JsonNode json) {
         @Nullable Object[] values = new @Nullable Object[components.length];
-        Class<?>[] types = new Class<?>[components.length];
+
         for (int index = 0; index < values.length; index++) {
             RecordComponent component = components[index];
-            types[index] = component.getType();
+
             if (isBase(component)) {
                 values[index] = base(component).read(json);
                 continue;
             }
-            JsonNode given = isWhole(component) ? json : json.get(label(component));
+            JsonNode given = isWhole(component) ? json : json.get(labels.get(index));
             JsonNode value = given == null ? otherwise(component) : given;
             values[index] = value == null ? null : value(component.getGenericType(), value);
         }
         try {
-            var constructor = type.getDeclaredConstructor(types);
-            constructor.setAccessible(true);
-            return constructor.newInstance(values);
+            return constructor().newInstance(values);
         } catch (ReflectiveOperationException e) {
             throw new IllegalStateException("the record " + type.getName(), e);
         }
+    }
+
+    private Constructor<A> constructor() throws NoSuchMethodException {
+        Constructor<A> found = constructor;
+        if (found == null) {
+            found = type.getDeclaredConstructor(
+                    Arrays.stream(components).map(RecordComponent::getType).toArray(Class<?>[]::new));
+            found.setAccessible(true);
+            constructor = found;
+        }
+        return found;
     }
 
     /// Returns the names of the arguments of a record that are not null.
@@ -110,7 +149,7 @@ public final class ArgumentRecord<A extends Record> {
     }
 
     private static ArgumentRecord<?> base(RecordComponent component) {
-        return new ArgumentRecord<>(component.getType().asSubclass(Record.class));
+        return of(component.getType().asSubclass(Record.class));
     }
 
     private static String label(RecordComponent component) {

@@ -69,12 +69,12 @@ public record Command<A extends Record>(String name, String summary, Class<A> ar
 
     /// Returns the schema type of the arguments.
     public Structure structure() {
-        return new ArgumentRecord<>(arguments).structure(name + "-arg");
+        return ArgumentRecord.of(arguments).structure(name + "-arg");
     }
 
     /// Adds the command to a monitor.
     public void register(QmpServer server) {
-        ArgumentRecord<A> record = new ArgumentRecord<>(arguments);
+        ArgumentRecord<A> record = ArgumentRecord.of(arguments);
         server.register(
                 new CommandType(name, summary, structure()), (given, caller) -> run(record.read(given.json()), caller));
     }
@@ -82,7 +82,7 @@ public record Command<A extends Record>(String name, String summary, Class<A> ar
     /// Validates the arguments and runs the command.
     public JsonNode execute(ObjectNode given) throws IOException, InterruptedException {
         structure().check("", given);
-        return run(new ArgumentRecord<>(arguments).read(given), null);
+        return run(ArgumentRecord.of(arguments).read(given), null);
     }
 
     private JsonNode run(A given, @Nullable Caller caller) throws IOException, InterruptedException {
