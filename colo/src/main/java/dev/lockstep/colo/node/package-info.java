@@ -7,6 +7,8 @@
 ///     client -> Volume -> block graph -> GuestGate -> ServingFilter -> PairDevice -> WatchedDisk -> disk
 ///                  \                                                      \
 ///                   forwarded to the primary                               replicated to the secondary
+///
+/// [NodeHost] runs many nodes in one process, which share its listeners.
 @NullMarked
 package dev.lockstep.colo.node;
 
