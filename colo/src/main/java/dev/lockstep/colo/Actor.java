@@ -13,6 +13,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Step;
 import dev.lockstep.colo.machine.StepInput;
 import dev.lockstep.colo.machine.Timing;
@@ -45,7 +46,7 @@ public final class Actor implements AutoCloseable {
     /// Carries out the actions that need the node's disks or its peer. All methods run on the actor's
     /// thread and must not block.
     public interface Executor {
-        /// Receives the state of a step, before its actions.
+        /// Receives the state of a step, before its actions. Steps that only advance timers may be left out.
         void installed(ReplicaState node);
 
         /// Carries out an action. A long one is started with [Actor#begin], or ends in a posted event.
@@ -104,6 +105,9 @@ public final class Actor implements AutoCloseable {
     private static final String STOPPED = "this node has stopped";
     private static final SecureRandom RANDOM = new SecureRandom();
 
+    /// The executor receives a state at least this often.
+    private static final long ROUTINE_NANOS_MAX = 10 * Timing.TICK_NANOS;
+
     /// How long [#close] waits for a store in progress.
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
 
@@ -130,6 +134,9 @@ public final class Actor implements AutoCloseable {
 
     /// When the last clock event was handled. Used only on the actor's thread.
     private long tickNanos;
+
+    /// When the executor last received a state. Used only on the actor's thread.
+    private long appliedNanos = System.nanoTime() - ROUTINE_NANOS_MAX;
 
     private volatile ReplicaState node;
     private volatile @Nullable String failure;
@@ -355,7 +362,29 @@ public final class Actor implements AutoCloseable {
     }
 
     private void step(Event event) {
-        apply(Machine.step(node, event, new StepInput(System.nanoTime(), nonce())));
+        long now = System.nanoTime();
+        Step step = Machine.step(node, event, new StepInput(now, ActorThreads.nonce()));
+        if (isRoutine(event, step) && now - appliedNanos < ROUTINE_NANOS_MAX) {
+            node = step.node();
+            steps.signal();
+        } else {
+            appliedNanos = now;
+            apply(step);
+        }
+    }
+
+    /// Whether a step of a healthy member has only advanced its timers, so that the executor need not receive it.
+    private boolean isRoutine(Event event, Step step) {
+        ReplicaState next = step.node();
+        return (event instanceof Event.Clock
+                        || event instanceof Event.Heard
+                        || event instanceof Event.Confirmed
+                        || event instanceof Event.MembershipRead)
+                && step.actions().isEmpty()
+                && next.hasMembers()
+                && node.state() == State.RUNNING
+                && next.state() == State.RUNNING
+                && next.isConnected() == node.isConnected();
     }
 
     private void apply(Step step) {

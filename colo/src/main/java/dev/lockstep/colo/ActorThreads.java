@@ -1,6 +1,10 @@
 package dev.lockstep.colo;
 
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Timing;
+import java.nio.ByteBuffer;
+import java.security.NoSuchAlgorithmException;
+import java.security.SecureRandom;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
@@ -14,6 +18,12 @@ final class ActorThreads {
             Math.clamp(Runtime.getRuntime().availableProcessors() / 2, 2, 8),
             Thread.ofPlatform().daemon().name("colo-actor-", 0).factory());
 
+    /// Random bytes straight from the kernel, fetched in bulk because every step needs a nonce.
+    private static final ThreadLocal<ByteBuffer> ENTROPY = ThreadLocal.withInitial(() -> ByteBuffer.allocate(0));
+
+    private static final int ENTROPY_BYTES = 4096;
+    private static final SecureRandom KERNEL = kernelRandom();
+
     private static final Set<Runnable> TICKING = ConcurrentHashMap.newKeySet();
 
     static {
@@ -26,6 +36,23 @@ final class ActorThreads {
     }
 
     private ActorThreads() {}
+
+    private static SecureRandom kernelRandom() {
+        try {
+            return SecureRandom.getInstance("NativePRNGNonBlocking");
+        } catch (NoSuchAlgorithmException _) {
+            return new SecureRandom();
+        }
+    }
+
+    /// Returns the random input of a step. Only the threads of [#STEPS] call this.
+    static Nonce nonce() {
+        if (!ENTROPY.get().hasRemaining()) {
+            ENTROPY.set(ByteBuffer.wrap(KERNEL.generateSeed(ENTROPY_BYTES)));
+        }
+        ByteBuffer bytes = ENTROPY.get();
+        return new Nonce(bytes.getLong(), bytes.getLong());
+    }
 
     /// Runs a task, which must not block, at every tick of the clock.
     static void startTicking(Runnable task) {

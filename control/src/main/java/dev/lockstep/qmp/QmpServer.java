@@ -83,6 +83,7 @@ public final class QmpServer implements AutoCloseable {
     /// Finds the monitor of a volume; null if this is not the monitor of a host.
     private volatile @Nullable Volumes volumes;
 
+    private final AtomicLong changes = new AtomicLong();
     private volatile boolean closed;
 
     private final Set<ServerConnection> connections = ConcurrentHashMap.newKeySet();
@@ -167,6 +168,17 @@ public final class QmpServer implements AutoCloseable {
         return volumes;
     }
 
+    /// Makes the next exchange of [VolumePolls] run the lazy polls of this monitor.
+    ///
+    /// @hidden
+    public void markChanged() {
+        changes.incrementAndGet();
+    }
+
+    long changes() {
+        return changes.get();
+    }
+
     boolean isClosed() {
         return closed;
     }
@@ -244,6 +256,7 @@ public final class QmpServer implements AutoCloseable {
     @Override
     public void close() {
         closed = true;
+        markChanged();
         listeners.forEach(QmpServer::close);
         try {
             for (ServerConnection connection : connections) {

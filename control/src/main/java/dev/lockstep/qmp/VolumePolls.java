@@ -14,15 +14,18 @@ import org.jspecify.annotations.Nullable;
 
 /// The command with which another host polls many volumes in one exchange.
 ///
-/// The client adds and removes polls, each a command for one volume, which must not block. Every exchange runs all
+/// The client adds and removes polls, each a command for one volume, which must not block. Every exchange runs the
 /// polls of its connection, and returns only the outcomes that have changed. An idle exchange therefore has the same
 /// size for any number of volumes.
 ///
 /// @hidden
 public final class VolumePolls implements CommandHandler {
-    /// The command. `add` lists objects with `id`, `volume`, `execute` and `arguments`, and `remove` lists IDs. The
-    /// reply lists objects with `id`, and either `return`, or `class` and `desc`.
+    /// The command. `add` lists objects with `id`, `volume`, `execute`, `arguments` and `lazy`; `remove` lists IDs.
+    /// The reply lists objects with `id`, and either `return`, or `class` and `desc`.
     public static final String COMMAND = "poll-volumes";
+
+    /// A lazy poll runs at every so many exchanges, and after [QmpServer#markChanged].
+    private static final int LAZY_EXCHANGES = 10;
 
     /// Bounds the memory of one connection.
     private static final int POLLS_MAX = 50_000;
@@ -68,7 +71,9 @@ public final class VolumePolls implements CommandHandler {
             polls.computeIfAbsent(
                             added.path("id").asLong(),
                             _ -> new Poll(added.path("volume").asText(), caller.description()))
-                    .set(new Commands.Request(added.path("execute").asText(), given));
+                    .set(
+                            new Commands.Request(added.path("execute").asText(), given),
+                            added.path("lazy").asBoolean());
         }
 
         ArrayNode changed = Json.array();
@@ -92,6 +97,9 @@ public final class VolumePolls implements CommandHandler {
         private Commands.@Nullable Request request;
         private @Nullable QmpServer monitor;
         private @Nullable ObjectNode last;
+        private boolean lazy;
+        private int skipped;
+        private long changesSeen;
 
         Poll(String volume, String description) {
             this.volume = volume;
@@ -99,7 +107,8 @@ public final class VolumePolls implements CommandHandler {
         }
 
         /// Sets the command. Its next outcome counts as changed.
-        void set(Commands.Request next) {
+        void set(Commands.Request next, boolean isLazy) {
+            lazy = isLazy;
             request = next;
             last = null;
         }
@@ -107,6 +116,14 @@ public final class VolumePolls implements CommandHandler {
         /// Runs the command, and returns its outcome; null if that is unchanged.
         @Nullable
         ObjectNode runAndCompare() throws InterruptedException {
+            if (lazy
+                    && last != null
+                    && monitor != null
+                    && monitor.changes() == changesSeen
+                    && ++skipped < LAZY_EXCHANGES) {
+                return null;
+            }
+            skipped = 0;
             ObjectNode outcome = Json.object();
             try {
                 outcome.set("return", execute());
@@ -125,6 +142,7 @@ public final class VolumePolls implements CommandHandler {
             QmpServer before = monitor;
             QmpServer current = volumes.monitorOf(volume);
             monitor = current;
+            changesSeen = current.changes();
             if (current.isClosed() || (before != null && !before.equals(current))) {
                 throw new QmpException("the node of '%s' has stopped or restarted".formatted(volume));
             }

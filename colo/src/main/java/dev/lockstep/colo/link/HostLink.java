@@ -41,6 +41,12 @@ public final class HostLink {
         /// Returns the arguments of the command. They are sent again when another object is returned.
         ObjectNode arguments();
 
+        /// Whether the command need only run after a change of the volume, and otherwise every few seconds. A lazy
+        /// poll receives only changes.
+        default boolean isLazy() {
+            return false;
+        }
+
         /// Receives the return value after every exchange, as the same object while it is unchanged.
         ///
         /// @param sentNanos a time before the command ran
@@ -124,6 +130,8 @@ public final class HostLink {
         /// The arguments that the host has; null if they must be sent.
         private @Nullable ObjectNode sent;
 
+        private boolean lazy;
+        private boolean changed;
         private JsonNode outcome = Json.object();
 
         private Poll(String volume, String command, Listener listener) {
@@ -187,6 +195,7 @@ public final class HostLink {
                 Poll poll = announced.get(outcome.path("id").asLong());
                 if (poll != null) {
                     poll.outcome = outcome;
+                    poll.changed = true;
                 }
             }
             notifyEach(current, poll -> report(poll, begin));
@@ -231,18 +240,21 @@ public final class HostLink {
         int added = 0;
         for (Poll poll : current) {
             ObjectNode arguments = poll.listener.arguments();
-            if (arguments != poll.sent && polls.contains(poll)) {
+            boolean lazy = poll.listener.isLazy();
+            if ((arguments != poll.sent || lazy != poll.lazy) && polls.contains(poll)) {
                 if (added++ == ADDED_MAX) {
                     hurry(0);
                     break;
                 }
                 poll.sent = arguments;
+                poll.lazy = lazy;
                 announced.put(poll.id, poll);
                 changes.withArrayProperty("add")
                         .addObject()
                         .put("id", poll.id)
                         .put("volume", poll.volume)
                         .put("execute", poll.command)
+                        .put("lazy", lazy)
                         .set("arguments", arguments);
             }
         }
@@ -250,9 +262,10 @@ public final class HostLink {
     }
 
     private static void report(Poll poll, long sentNanos) {
-        if (poll.sent == null) {
+        if (poll.sent == null || (poll.lazy && !poll.changed)) {
             return;
         }
+        poll.changed = false;
         try {
             JsonNode value = poll.outcome.get("return");
             if (value == null) {

@@ -31,6 +31,7 @@ import dev.lockstep.nbd.MarkedBytes;
 import dev.lockstep.nbd.MetaContext;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
@@ -52,6 +53,7 @@ final class NodeExports implements HostVolume.Replica {
 
     private final NodeOptions options;
     private final boolean hosted;
+    private final QmpServer monitor;
     private final Daemon daemon;
     private final PairNodes nodes;
     private final Supplier<Actor> actor;
@@ -81,6 +83,7 @@ final class NodeExports implements HostVolume.Replica {
             PairNodes nodes,
             Supplier<Actor> actor) {
         this.options = options;
+        this.monitor = monitor.server();
         this.daemon = monitor.daemon();
         this.nodes = nodes;
         this.actor = actor;
@@ -269,6 +272,7 @@ final class NodeExports implements HostVolume.Replica {
             if (current == null) {
                 current = new PrimaryVolume(options.name, disks, actor.get(), targetServer());
                 primary = current;
+                monitor.markChanged();
                 offerDisks(volume);
             }
             volume.useRoute(current, node.durableIdentity().get(), node.owner(), System.nanoTime());
@@ -281,6 +285,7 @@ final class NodeExports implements HostVolume.Replica {
         PrimaryVolume current = primary;
         if (current != null) {
             primary = null;
+            monitor.markChanged();
             current.close();
             routed.endRoute(current);
         }

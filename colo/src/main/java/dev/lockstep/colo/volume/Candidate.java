@@ -103,6 +103,11 @@ final class Candidate implements HostLink.Listener {
     }
 
     @Override
+    public boolean isLazy() {
+        return !forwarder.needsRoute() && !forwarder.forwardsClients();
+    }
+
+    @Override
     @SuppressWarnings("ReferenceEquality")
     public void replied(JsonNode reply, long sentNanos) throws QmpException {
         Poll before = last;
