@@ -2,7 +2,6 @@ package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.quorum.ReadVote;
@@ -121,7 +120,8 @@ final class Verification {
     /// does not detach it.
     private List<@Nullable ByteBuffer> read(long offset, int length) throws BlockException {
         while (buffers.size() <= peers.size()) {
-            buffers.add(CopyBuffers.allocate(PIECE_BYTES));
+            // On the heap, because a background pass would use up direct memory long before a collection.
+            buffers.add(ByteBuffer.allocate(PIECE_BYTES));
         }
         List<@Nullable ByteBuffer> copies = new ArrayList<>();
         ByteBuffer ours = buffers.getFirst().slice(0, length);
