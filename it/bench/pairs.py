@@ -1,6 +1,6 @@
 """Starts replicated pairs on this host for it/bench/pair and it/bench/link: Lockstep's, and QEMU 10's for comparison.
 
-Each pair uses the disks P.raw (primary) and S.raw (secondary) that it finds in a directory, and keeps its
+Each uses the disks P.raw (primary), S.raw (secondary) and T.raw (a third member) that it finds in a directory, and keeps its
 other files in a subdirectory that is removed when it stops. The nodes talk over TCP on loopback, with TLS and a
 pre-shared key, as `lockstep colo init` sets them up.
 """
@@ -57,13 +57,13 @@ def wait_for(what, condition, seconds=300):
 
 
 @contextlib.contextmanager
-def disks(parent, size, filled):
-    """Creates P.raw and S.raw with equal contents, and yields their directory."""
+def disks(parent, size, filled, names="PS"):
+    """Creates a disk for each node, all with equal contents, and yields their directory."""
     with tempfile.TemporaryDirectory(dir=parent) as name:
         directory = pathlib.Path(name)
         block = os.urandom(16 << 20)
-        for disk in ("P.raw", "S.raw"):
-            with open(directory / disk, "wb") as file:
+        for node in names:
+            with open(directory / f"{node}.raw", "wb") as file:
                 for _ in range(size // len(block) if filled else 0):
                     file.write(block)
                 file.truncate(size)
@@ -180,6 +180,7 @@ class Pair:
 
     def __init__(self, disks):
         self.disks = disks
+        self.names = sorted(disk.stem for disk in disks.glob("?.raw"))
         self.run = pathlib.Path(tempfile.mkdtemp(dir=disks))
         self.processes = []
         self.key = self.run / "keys.psk"
@@ -267,7 +268,7 @@ class Nodes(Lockstep):
     def __init__(self, disks, mode="sync", durable=False, arbitrated=False, relayed=False):
         super().__init__(disks, mode, durable)
         self.arbitrated = arbitrated
-        self.ports = {name: (free_port(), free_port()) for name in "PS"}
+        self.ports = {name: (free_port(), free_port()) for name in self.names}
         self.relays = {name: [Relay(port) for port in ports] for name, ports in self.ports.items() if relayed}
         self.nodes = {}
 
@@ -316,34 +317,68 @@ class Nodes(Lockstep):
         return sum(sum(relay.counts) for relays in self.relays.values() for relay in relays)
 
 
+class Members(Nodes):
+    """A volume with a membership record in etcd, and a `colo node` process for each disk. P is the primary."""
+
+    def __init__(self, disks, relayed=False, round_trip=0):
+        super().__init__(disks, relayed=relayed or round_trip > 0)
+        for relays in self.relays.values():
+            for relay in relays:
+                relay.round_trip = round_trip
+
+    def start(self):
+        self.start_etcd()
+        for name, ports in self.ports.items():
+            target, monitor = (relay.port for relay in self.relays[name]) if self.relays else ports
+            self.options += ["--member", f"{name}=127.0.0.1:{target},127.0.0.1:{monitor}"]
+        # The default, which gives two members a record too.
+        self.options += ["--min-replicas", min(2, len(self.names) - 1)]
+        for name, (target, monitor) in self.ports.items():
+            self.nodes[name] = self.node("node", name, "--node", name, "--listen", f"127.0.0.1:{target}", "--monitor", f"127.0.0.1:{monitor}")
+        self.monitor = self.connect("P")
+        began = time.monotonic()
+        self.monitor.execute("colo-failover", to="latest", force=True)
+        self.await_state("P", "running")
+        self.first_resync_seconds = time.monotonic() - began
+
+    def await_successor(self, old):
+        """Waits until another member is the primary and acknowledges writes."""
+        monitors = [self.connect(name) for name in self.names if name != old]
+        statuses = lambda: (monitor.execute("colo-status") for monitor in monitors)
+        wait_for("a new primary", lambda: any(status["role"] == "primary" and not status["holdsWrites"] for status in statuses()))
+
+
 class Quorum(Pair):
-    """QEMU's synchronous mirror: a quorum of a local file and an NBD client."""
+    """QEMU's synchronous mirror: a quorum of a local file and an NBD client for each secondary."""
 
     GUEST_NODE = "pair"
 
     def serve(self, name, program, nodes, address, export):
         """Starts a QEMU with the node `disk` and further nodes, exports one of them, and returns its monitor."""
         nodes = [f"driver=file,node-name=file,filename={self.disks}/{name}.raw", "driver=raw,node-name=disk,file=file", *nodes]
-        endpoint = "server" if name == "S" else "client"
+        endpoint = "client" if name == "P" else "server"
         self.spawn(
             qemu(program[0]), "--object", f"tls-creds-psk,id=tls,endpoint={endpoint},dir={self.run}", *(word for node in nodes for word in ("--blockdev", node)),
             "--chardev", f"socket,id=monitor,path={self.run}/{name}.mon,server=on,wait=off", *program[1:])
         monitor = wait_for("QEMU", lambda: Monitor(f"{self.run}/{name}.mon"))
-        monitor.execute("nbd-server-start", addr=address, **({"tls_creds": "tls"} if self.tls and name == "S" else {}))
+        monitor.execute("nbd-server-start", addr=address, **({"tls_creds": "tls"} if self.tls and name != "P" else {}))
         monitor.execute("block-export-add", type="nbd", id="export", node_name=export, name="vm1", writable=True)
         return monitor
 
     def start(self):
-        port = free_port()
-        self.start_secondary({"type": "inet", "data": {"host": "127.0.0.1", "port": str(port)}})
-        nodes = [f"driver=nbd,node-name=remote,server.type=inet,server.host=127.0.0.1,server.port={port},export=vm1" + ",tls-creds=tls" * self.tls]
+        nodes, children = [], "children.0=disk"
+        for index, name in enumerate(self.names[1:], 1):
+            port = free_port()
+            self.start_secondary(name, {"type": "inet", "data": {"host": "127.0.0.1", "port": str(port)}})
+            nodes.append(f"driver=nbd,node-name=remote{index},server.type=inet,server.host=127.0.0.1,server.port={port},export=vm1" + ",tls-creds=tls" * self.tls)
+            children += f",children.{index}=remote{index}"
         if self.GUEST_NODE == "pair":
-            nodes.append("driver=quorum,node-name=pair,read-pattern=fifo,vote-threshold=1,children.0=disk,children.1=remote")
+            nodes.append(f"driver=quorum,node-name=pair,read-pattern=fifo,vote-threshold=1,{children}")
         address = {"type": "unix", "data": {"path": f"{self.run}/P.sock"}}
         self.monitor = self.serve("P", STORAGE_DAEMON, nodes, address, self.GUEST_NODE)
 
-    def start_secondary(self, address):
-        self.serve("S", STORAGE_DAEMON, [], address, "disk")
+    def start_secondary(self, name, address):
+        self.serve(name, STORAGE_DAEMON, [], address, "disk")
 
 
 class Replication(Quorum):
@@ -352,7 +387,7 @@ class Replication(Quorum):
     The secondary is the system emulator without a machine, because the storage daemon cannot start replication.
     """
 
-    def start_secondary(self, address):
+    def start_secondary(self, name, address):
         for image in ("active", "hidden"):
             size = str((self.disks / "S.raw").stat().st_size)
             subprocess.run([qemu("qemu-img"), "create", "-q", "-f", "qcow2", self.run / f"{image}.qcow2", size], check=True)
@@ -362,7 +397,7 @@ class Replication(Quorum):
             f"file.backing.driver=qcow2,file.backing.file.driver=file,file.backing.file.filename={self.run}/hidden.qcow2,"
             "file.backing.backing=disk",
             "driver=quorum,node-name=top,read-pattern=fifo,vote-threshold=1,children.0=buffers"]
-        self.secondary = self.serve("S", SYSTEM_EMULATOR, nodes, address, "disk")
+        self.secondary = self.serve(name, SYSTEM_EMULATOR, nodes, address, "disk")
         self.secondary.execute("xen-set-replication", enable=True, primary=False)
 
     def checkpoint(self):
@@ -376,7 +411,7 @@ class Mirror(Quorum):
 
     def start(self):
         super().start()
-        self.monitor.execute("blockdev-mirror", job_id="mirror", device="disk", target="remote", sync="none")
+        self.monitor.execute("blockdev-mirror", job_id="mirror", device="disk", target="remote1", sync="none")
         self.await_status("ready")
 
     def await_status(self, *statuses):
