@@ -8,6 +8,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Decides when a member claims the primary role. The arbiter's compare-and-swap lets one claim succeed, and
 /// [Promotion] carries it out.
@@ -347,12 +348,17 @@ final class Election {
         Membership record = t.membership();
         Map<String, Message.Known> responders = responders(t.node, t.nanos);
         boolean mayRestore =
-                plan.force() || record.inSync().stream().allMatch(name -> isSecondary(t, name, responders));
+                plan.force() || record.inSync().stream().allMatch(name -> name.equals(t.name()) || knowsRecord(responders.get(name)));
         Membership next = record.next(t.name(), plan.losesWrites() ? Set.of(t.name()) : record.inSync());
         t.node.recording.predecessor = Optional.of(record.primary());
         t.node.recording.equal = Set.of();
         long ticket = MembershipUpdates.propose(t, t.record().identity(), next, Requester.SELF, mayRestore, fences);
         t.node.operation = new Promoting(Promoting.Stage.CLAIMING, ticket, requester, plan);
+    }
+
+    /// Whether a member has answered with its copy of the record. A replaced host has forgotten what it wrote.
+    private static boolean knowsRecord(Message.@Nullable Known answer) {
+        return answer != null && answer.view().flatMap(it -> it.enrolment().membership()).isPresent();
     }
 
     private static void claimed(Transition t, Promoting operation, Event outcome) {
