@@ -34,6 +34,12 @@ final class MemberHost extends Host {
     /// The number of the promotion, among all of this history, that last made this node the primary.
     int term;
 
+    /// The last term in which the node has acknowledged requests. Until then, the data path holds new ones back.
+    private int unheldTerm;
+
+    /// When the process last read the membership record.
+    long polledNanos;
+
     /// Whether the service manager leaves the process down.
     boolean keptDown;
 
@@ -72,6 +78,14 @@ final class MemberHost extends Host {
     /// Whether the machine passes the requests of clients to the data path.
     boolean admitsRequests() {
         return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED;
+    }
+
+    /// Whether a write can reach the disks now. One that has passed the hold may take any time to get there.
+    boolean admitsWrites() {
+        if (admitsRequests() && !world.mutation.rule(up()).holds()) {
+            unheldTerm = term;
+        }
+        return admitsRequests() && unheldTerm == term;
     }
 
     /// Marks a block in the write-intent bitmap.

@@ -60,6 +60,9 @@ final class MemberInvariants {
     /// When each term first served a client, in the order of [World#id].
     private final Map<Integer, Long> firstServed = new HashMap<>();
 
+    /// The owners whose acquisition has succeeded, oldest first.
+    final List<Ownership> owners = new ArrayList<>();
+
     private int terms;
 
     MemberInvariants(MemberWorld world) {
@@ -191,6 +194,10 @@ final class MemberInvariants {
     void roleChanged(MemberHost host, Action.RoleChanged change) {
         if (change.role() == Role.PRIMARY) {
             host.term = ++terms;
+            if (WriteLoss.of(host.up().durableIdentity().orElseThrow().generation()) != WriteLoss.NONE) {
+                // A secondary confirms an owner before it has stored it.
+                owners.clear();
+            }
             world.reach(
                     switch (change.cause()) {
                         case FAILOVER -> MemberProbe.ELECTED;
@@ -215,6 +222,13 @@ final class MemberInvariants {
             case Order.RemoveMember removal -> {
                 require(record(host).member(removal.name()).isEmpty(), "a change that succeeds is in the record");
                 world.reach(MemberProbe.MEMBER_REMOVED);
+            }
+            case Order.Acquire _ -> {
+                Ownership owner = host.up().owner().orElseThrow();
+                if (host.term == terms) {
+                    require(owners.isEmpty() || owners.getLast().equals(owner) || owners.getLast().term() < owner.term(), "a former owner does not get the volume back");
+                    owners.add(owner);
+                }
             }
             case Order.Resize _ -> world.reach(MemberProbe.RESIZED);
             default -> {}

@@ -3,9 +3,10 @@ package dev.lockstep.colo.machine;
 import dev.lockstep.colo.machine.MemberState.Stage;
 import java.util.BitSet;
 import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Collectors;
 
-/// Faulty variants of a member, each with the rule that it violates. The simulation must detect all of them.
+/// Faulty variants of a member, each with the rules that it can violate. The simulation must detect all of them.
 enum MemberMutant implements Mutation {
     SKIPS_THE_RECONCILIATION_OF_SURVIVORS(MemberInvariants.EQUAL) {
         @Override
@@ -16,7 +17,7 @@ enum MemberMutant implements Mutation {
             return step;
         }
     },
-    PROMOTES_A_MEMBER_OUTSIDE_THE_SET(MemberInvariants.KEEPS_FLUSHED) {
+    PROMOTES_A_MEMBER_OUTSIDE_THE_SET(MemberInvariants.KEEPS_FLUSHED, MemberInvariants.ONE_SERVES, Clients.LOSS_IS_MARKED) {
         @Override
         public boolean comparesRecord(ReplicaState node) {
             return node.role() == Role.PRIMARY;
@@ -76,9 +77,10 @@ enum MemberMutant implements Mutation {
         }
     };
 
-    final String rule;
+    @SuppressWarnings("ImmutableEnumChecker") // Set.of returns an immutable set.
+    final Set<String> rules;
 
-    MemberMutant(String rule) {
-        this.rule = rule;
+    MemberMutant(String... rules) {
+        this.rules = Set.of(rules);
     }
 }

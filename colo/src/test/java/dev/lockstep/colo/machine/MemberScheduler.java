@@ -27,8 +27,7 @@ final class MemberScheduler {
         SWITCHOVER,
         STOP,
         RESIZE,
-        FAILOVER,
-        OWNERSHIP
+        FAILOVER
     }
 
     private static final List<Integer> MILLIS = List.of(50, 200, 200, 200, 300, 400, 700, 1500);
@@ -96,7 +95,9 @@ final class MemberScheduler {
             runWithoutCrashes();
         } else if (roll < 940) {
             repair(host);
-        } else if (roll < 945 && !isConverted()) {
+        } else if (roll < 943) {
+            acquire();
+        } else if (roll < 948 && !isConverted()) {
             world.command(anyPrimary(), new Order.AddMember(world.hosts.getLast().member));
         } else if (roll >= 1000 - intensity) {
             disturb(world.chance(40) ? anyPrimary() : host);
@@ -176,13 +177,18 @@ final class MemberScheduler {
                 MemberHost primary = anyPrimary();
                 world.command(primary, new Order.Resize("", primary.size + 1, world.chance(70)));
             }
-            case OWNERSHIP -> world.command(anyPrimary(), new Order.Acquire(world.nonce(), 0));
             default -> {
                 if (isConverted()) {
                     disturbMembers(disturbance, host);
                 }
             }
         }
+    }
+
+    private void acquire() {
+        List<Ownership> owners = world.invariants.owners;
+        Ownership held = owners.isEmpty() || world.chance(50) ? new Ownership(0, world.nonce()) : world.any(owners);
+        world.command(anyPrimary(), new Order.Acquire(held.group(), held.term()));
     }
 
     private Optional<String> anyNameOrNone() {

@@ -8,6 +8,7 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
@@ -61,7 +62,7 @@ class MemberSimulationTest {
     @EnumSource
     void the_volume_serves_after_one_fault_and_compares_only_marked_regions(MemberFault fault) {
         forEachHistory(FAULT_HISTORIES, world -> {
-            begin(world, world.chance(70) ? 3 : 5, 0);
+            begin(world, world.any(List.of(2, 3, 3, 3, 5)), 0);
             MemberHost victim = survive(world, fault);
             world.recover();
             world.invariants.compared.forEach((member, blocks) -> assertFalse(
@@ -71,7 +72,7 @@ class MemberSimulationTest {
     }
 
     @ParameterizedTest
-    @EnumSource(names = {"KILL", "STOP", "POWER_CUT", "ISOLATION", "PAUSE", "FULL_DISK", "HUNG_DISK"})
+    @EnumSource(names = {"KILL", "STOP", "POWER_CUT", "ISOLATION", "PARTITION", "PAUSE", "FULL_DISK", "HUNG_DISK"})
     void with_a_minimum_of_one_the_volume_serves_after_a_second_fault(MemberFault second) {
         forEachHistory(FAULT_HISTORIES, world -> {
             begin(world, 3, 1);
@@ -141,6 +142,50 @@ class MemberSimulationTest {
         });
     }
 
+    @Test
+    void a_resize_keeps_the_primary_and_the_in_sync_set() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            begin(world, world.any(List.of(2, 3, 5)), 0);
+            Optional<Membership> before = world.arbiter.stored();
+            world.command(world.host("A"), new Order.Resize("", 1, true));
+            world.settle();
+            world.awaitWrite(0, 1_000, "the volume serves again in time");
+            world.recover();
+            assertEquals(before, world.arbiter.stored());
+        });
+    }
+
+    @Test
+    void a_primary_writes_its_record_again_when_the_arbiter_is_restored_from_a_backup() {
+        forEachHistory(1, world -> {
+            begin(world, 3, 0);
+            Optional<Membership> backup = world.arbiter.stored();
+            MemberFault.KILL.inject(world, world.host("C"));
+            serveContinuously(world);
+            world.arbiter.restore(backup);
+            serveContinuously(world);
+            assertEquals(world.host("A").up().membership(), world.arbiter.stored());
+            world.recover();
+        });
+    }
+
+    @Test
+    void replaced_hosts_do_not_let_an_outdated_member_write_a_lost_record_again() {
+        forEachHistory(1, world -> {
+            begin(world, 3, 0);
+            MemberFault.KILL.inject(world, world.host("C"));
+            world.awaitWrite(0, MemberFault.KILL.outageMillis(), "the volume serves again in time");
+            world.arbiter.loseData();
+            MemberFault.REPLACED_HOST.inject(world, world.host("A"));
+            MemberFault.REPLACED_HOST.inject(world, world.host("B"));
+            world.host("C").keptDown = false;
+            for (int tick = 0; tick < 100; tick++) {
+                world.tick();
+            }
+            assertEquals(Optional.empty(), world.primary());
+        });
+    }
+
     /// Requires for six seconds that every write is acknowledged at once.
     private static void serveContinuously(MemberWorld world) {
         for (int tick = 0; tick < 30; tick++) {
@@ -178,7 +223,7 @@ class MemberSimulationTest {
     @EnumSource
     void a_mutant_is_detected(MemberMutant mutant) {
         Map<String, Long> violated = new TreeMap<>();
-        for (long seed = SEED; seed < SEED + MUTANT_HISTORIES && !violated.containsKey(mutant.rule); seed++) {
+        for (long seed = SEED; seed < SEED + MUTANT_HISTORIES && Collections.disjoint(mutant.rules, violated.keySet()); seed++) {
             try {
                 runHistory(new MemberWorld(seed, mutant, null));
             } catch (Violation violation) {
@@ -186,7 +231,7 @@ class MemberSimulationTest {
             }
         }
         System.out.printf("%s: %s%n", mutant, violated);
-        assertTrue(violated.containsKey(mutant.rule), "violated only: " + violated);
+        assertFalse(Collections.disjoint(mutant.rules, violated.keySet()), "violated only: " + violated);
     }
 
     /// Runs histories, and fails with the first seed and the count of each kind of failure.

@@ -68,7 +68,7 @@ final class MemberWorkload {
     }
 
     void write(MemberHost host, int block) {
-        if (host.admitsRequests() && !host.isBusy(block) && !isClosed(host)) {
+        if (host.admitsWrites() && !host.isBusy(block) && !isClosed(host)) {
             host.mark(block);
             int value = world.value();
             world.invariants.overwrites(value, host.disk[block]);
@@ -144,8 +144,12 @@ final class MemberWorkload {
             return applyLocally(host, request);
         }
         Acknowledgement rule = world.mutation.rule(host.up());
-        if (request.isInFlight() || request.isResync() || rule.holds()) {
+        if (request.isInFlight() || request.isResync()) {
             return false;
+        }
+        if (rule.holds()) {
+            // A held request may time out.
+            return !world.faultFree && world.chance(5) && host.requests.remove(request);
         }
         int completed = 0;
         for (SimulatedSession session : host.sessions) {

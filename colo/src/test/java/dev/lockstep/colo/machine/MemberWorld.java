@@ -22,6 +22,9 @@ final class MemberWorld extends World<MemberHost> {
     /// How long the volume may take to recover when the faults have ended.
     private static final long RECOVERY_MILLIS = 40_000;
 
+    /// The interval at which a node reads the membership record.
+    private static final long POLL_NANOS = 1_000 * MILLI;
+
     /// The most steps that may follow each other without time passing.
     private static final int STEPS_MAX = 2_000;
 
@@ -124,7 +127,8 @@ final class MemberWorld extends World<MemberHost> {
         if (!host.runs()) {
             return;
         }
-        if (chance(20)) {
+        if (nanos() - host.polledNanos >= POLL_NANOS || chance(5)) {
+            host.polledNanos = nanos();
             arbiter.read(host);
         }
         if (host.is(Role.PRIMARY)
@@ -263,7 +267,12 @@ final class MemberWorld extends World<MemberHost> {
         for (MemberHost member : members()) {
             require(Arrays.equals(primary.contents(), member.contents()), "the drives of all members are equal");
             require(member.size >= primary.size, "every member has been grown");
+            ReplicaState node = member.up();
+            require(
+                    !node.hasMembers() || (node.error().isEmpty() && node.holdReason().isEmpty() && Advice.of(node).isEmpty()),
+                    "a member that is in sync reports no problem");
         }
+        require(hosts.stream().allMatch(host -> host.orders.isEmpty()), "every command is answered");
     }
 
     private boolean isRecovered() {

@@ -119,6 +119,11 @@ final class SimulatedArbiter {
         return newest;
     }
 
+    /// Goes back to an earlier record, as a cluster does that is restored from a backup.
+    void restore(Optional<Membership> earlier) {
+        membership = earlier;
+    }
+
     /// Loses the membership record, as a cluster does that is created again.
     void loseData() {
         world.trace(() -> "the arbiter loses its data");
