@@ -89,7 +89,9 @@ final class Acceptance {
             return Optional.of("the node at the address of %s is %s; correct --node there, or the member's address"
                     .formatted(admission.member(), t.node.name.orElse("the node of a pair")));
         }
-        if (t.node.record.isPresent() && (join.identity().epoch() <= t.node.epoch() || t.record().identity().descendsFrom(join.identity()))) {
+        if (t.node.record.isPresent()
+                && (join.identity().epoch() <= t.node.epoch()
+                        || t.record().identity().descendsFrom(join.identity()))) {
             return Optional.of("the secondary has been through this session already");
         }
         if (isForeign(t, join)) {

@@ -347,8 +347,9 @@ final class Election {
     private static void claim(Transition t, Requester requester, Plan plan, Optional<String> fences) {
         Membership record = t.membership();
         Map<String, Message.Known> responders = responders(t.node, t.nanos);
-        boolean mayRestore =
-                plan.force() || record.inSync().stream().allMatch(name -> name.equals(t.name()) || knowsRecord(responders.get(name)));
+        boolean mayRestore = plan.force()
+                || record.inSync().stream()
+                        .allMatch(name -> name.equals(t.name()) || knowsRecord(responders.get(name)));
         Membership next = record.next(t.name(), plan.losesWrites() ? Set.of(t.name()) : record.inSync());
         t.node.recording.predecessor = Optional.of(record.primary());
         t.node.recording.equal = Set.of();
@@ -358,7 +359,8 @@ final class Election {
 
     /// Whether a member has answered with its copy of the record. A replaced host has forgotten what it wrote.
     private static boolean knowsRecord(Message.@Nullable Known answer) {
-        return answer != null && answer.view().flatMap(it -> it.enrolment().membership()).isPresent();
+        return answer != null
+                && answer.view().flatMap(it -> it.enrolment().membership()).isPresent();
     }
 
     private static void claimed(Transition t, Promoting operation, Event outcome) {

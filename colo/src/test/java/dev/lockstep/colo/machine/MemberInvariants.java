@@ -226,7 +226,11 @@ final class MemberInvariants {
             case Order.Acquire _ -> {
                 Ownership owner = host.up().owner().orElseThrow();
                 if (host.term == terms) {
-                    require(owners.isEmpty() || owners.getLast().equals(owner) || owners.getLast().term() < owner.term(), "a former owner does not get the volume back");
+                    require(
+                            owners.isEmpty()
+                                    || owners.getLast().equals(owner)
+                                    || owners.getLast().term() < owner.term(),
+                            "a former owner does not get the volume back");
                     owners.add(owner);
                 }
             }

@@ -17,7 +17,8 @@ enum MemberMutant implements Mutation {
             return step;
         }
     },
-    PROMOTES_A_MEMBER_OUTSIDE_THE_SET(MemberInvariants.KEEPS_FLUSHED, MemberInvariants.ONE_SERVES, Clients.LOSS_IS_MARKED) {
+    PROMOTES_A_MEMBER_OUTSIDE_THE_SET(
+            MemberInvariants.KEEPS_FLUSHED, MemberInvariants.ONE_SERVES, Clients.LOSS_IS_MARKED) {
         @Override
         public boolean comparesRecord(ReplicaState node) {
             return node.role() == Role.PRIMARY;

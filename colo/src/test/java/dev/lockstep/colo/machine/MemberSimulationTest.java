@@ -223,7 +223,9 @@ class MemberSimulationTest {
     @EnumSource
     void a_mutant_is_detected(MemberMutant mutant) {
         Map<String, Long> violated = new TreeMap<>();
-        for (long seed = SEED; seed < SEED + MUTANT_HISTORIES && Collections.disjoint(mutant.rules, violated.keySet()); seed++) {
+        for (long seed = SEED;
+                seed < SEED + MUTANT_HISTORIES && Collections.disjoint(mutant.rules, violated.keySet());
+                seed++) {
             try {
                 runHistory(new MemberWorld(seed, mutant, null));
             } catch (Violation violation) {

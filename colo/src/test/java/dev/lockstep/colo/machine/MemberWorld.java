@@ -269,7 +269,10 @@ final class MemberWorld extends World<MemberHost> {
             require(member.size >= primary.size, "every member has been grown");
             ReplicaState node = member.up();
             require(
-                    !node.hasMembers() || (node.error().isEmpty() && node.holdReason().isEmpty() && Advice.of(node).isEmpty()),
+                    !node.hasMembers()
+                            || (node.error().isEmpty()
+                                    && node.holdReason().isEmpty()
+                                    && Advice.of(node).isEmpty()),
                     "a member that is in sync reports no problem");
         }
         require(hosts.stream().allMatch(host -> host.orders.isEmpty()), "every command is answered");
