@@ -99,7 +99,7 @@ class ControlCommandsTest {
 --member a --member b --node a --peer b:1 | --member replaces --peer
 --member a --member b --node a --min-replicas 3 | must be 1 or 2 for a pair
 --node a | --node needs --member
---verify-every soon | 'soon' is not a time
+--verify-every soon | is not a time: write
 """)
     void a_mistake_in_the_members_is_named(String options, String message) {
         assertHas(message, run("colo node --name vm1 --disk d --state s --export unix:e --insecure " + options));

@@ -75,11 +75,11 @@ final class FlushingGuest {
 
         /// Reads the blocks that the guest uses, and checks them as [FlushingGuest#check] does.
         void check() throws BlockException {
-            byte[] content = new byte[DISK_BYTES];
-            for (int offset = 0; offset < DISK_BYTES; offset += REGION_BLOCKS * BLOCK_BYTES) {
-                disk.read(offset, ByteBuffer.wrap(content, offset, USED_BLOCKS * BLOCK_BYTES));
-            }
-            FlushingGuest.this.check(content);
+            ByteBuffer data = ByteBuffer.allocate(USED_BLOCKS * BLOCK_BYTES);
+for (int first = 0; first < BLOCKS; first += REGION_BLOCKS) {
+disk.read((long) first * BLOCK_BYTES, data.clear());
+checkBlocks(first, data.array());
+}
         }
 
         @Override
@@ -90,9 +90,13 @@ final class FlushingGuest {
 
     /// Asserts that each block of a disk has its durable version or a later one.
     void check(byte[] disk) {
-        for (int block = 0; block < BLOCKS; block++) {
-            ByteBuffer found =
-                    ByteBuffer.wrap(disk, block * BLOCK_BYTES, BLOCK_BYTES).slice();
+assertEquals(DISK_BYTES, disk.length);
+checkBlocks(0, disk);
+}
+
+private void checkBlocks(int first, byte[] data) {
+for (int block = first; block < first + data.length / BLOCK_BYTES; block++) {
+ByteBuffer found = ByteBuffer.wrap(data, (block - first) * BLOCK_BYTES, BLOCK_BYTES).slice();
             int version = found.getInt(0);
             assertEquals(content(block, version), found, "block %d is corrupt".formatted(block));
             assertTrue(

@@ -175,7 +175,8 @@ final class NodeReporter implements AutoCloseable {
             String from = before.getOrDefault(name, NO_MEMBER);
             String to = status.condition().label();
             members.put(name, to);
-            if (!from.equals(to) && !before.isEmpty() && (role == Role.PRIMARY || from.equals(NO_MEMBER))) {
+            boolean isNews = from.equals(NO_MEMBER) ? !before.isEmpty() : role == Role.PRIMARY && !status.primary();
+if (isNews && !from.equals(to)) {
                 boolean lost = status.condition() == Condition.DISCONNECTED
                         && status.error().isPresent();
                 String reason = switch (status.condition()) {
@@ -203,8 +204,7 @@ final class NodeReporter implements AutoCloseable {
                     writes(holdsWrites),
                     node.holdReason()
                             .filter(_ -> holdsWrites)
-                            .map(reason -> "they wait for " + reason)
-                            .orElse(cause));
+                            .map(reason -> "they wait for " + reason).orElse(role == Role.PRIMARY ? "enough members are in sync" : cause));
         }
     }
 
