@@ -76,10 +76,10 @@ final class FlushingGuest {
         /// Reads the blocks that the guest uses, and checks them as [FlushingGuest#check] does.
         void check() throws BlockException {
             ByteBuffer data = ByteBuffer.allocate(USED_BLOCKS * BLOCK_BYTES);
-for (int first = 0; first < BLOCKS; first += REGION_BLOCKS) {
-disk.read((long) first * BLOCK_BYTES, data.clear());
-checkBlocks(first, data.array());
-}
+            for (int first = 0; first < BLOCKS; first += REGION_BLOCKS) {
+                disk.read((long) first * BLOCK_BYTES, data.clear());
+                checkBlocks(first, data.array());
+            }
         }
 
         @Override
@@ -90,13 +90,14 @@ checkBlocks(first, data.array());
 
     /// Asserts that each block of a disk has its durable version or a later one.
     void check(byte[] disk) {
-assertEquals(DISK_BYTES, disk.length);
-checkBlocks(0, disk);
-}
+        assertEquals(DISK_BYTES, disk.length);
+        checkBlocks(0, disk);
+    }
 
-private void checkBlocks(int first, byte[] data) {
-for (int block = first; block < first + data.length / BLOCK_BYTES; block++) {
-ByteBuffer found = ByteBuffer.wrap(data, (block - first) * BLOCK_BYTES, BLOCK_BYTES).slice();
+    private void checkBlocks(int first, byte[] data) {
+        for (int block = first; block < first + data.length / BLOCK_BYTES; block++) {
+            ByteBuffer found = ByteBuffer.wrap(data, (block - first) * BLOCK_BYTES, BLOCK_BYTES)
+                    .slice();
             int version = found.getInt(0);
             assertEquals(content(block, version), found, "block %d is corrupt".formatted(block));
             assertTrue(

@@ -79,7 +79,13 @@ final class MemberHost implements AutoCloseable {
 
     /// Runs a control command of `lockstep` with this host's configuration.
     Peer.Result run(String command) {
-        ProcessBuilder shell = network.enter((Lockstep.ROOT.resolve("lockstep") + " " + command).split(" ", -1));
+        return runProgram("lockstep " + command);
+    }
+
+    /// Runs a program of the checkout. Programs in the host's directory replace those of the system.
+    Peer.Result runProgram(String command) {
+        ProcessBuilder shell = network.enter((Lockstep.ROOT + "/" + command).split(" ", -1));
+        shell.environment().merge("PATH", directory + ":" + Lockstep.ROOT + ":", (path, first) -> first + path);
         shell.environment().put("LOCKSTEP_NO_BUILD", "1");
         shell.environment().put("LOCKSTEP_CONFIG_DIR", directory.toString());
         return Peer.run(shell, Lockstep.RUN_LIMIT);

@@ -1,6 +1,5 @@
 package dev.lockstep.it;
 
-import java.util.Objects;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -19,6 +18,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Random;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -105,10 +105,10 @@ class MembersIT {
         }
 
         void closeReader(MemberHost host) {
-Objects.requireNonNull(readers.remove(host)).close();
-}
+            Objects.requireNonNull(readers.remove(host)).close();
+        }
 
-/// Stops writing, and checks the readers and the disks of some hosts.
+        /// Stops writing, and checks the readers and the disks of some hosts.
         void finish(List<MemberHost> survivors) throws Exception {
             awaitWrites();
             stopped = true;
@@ -215,6 +215,15 @@ Objects.requireNonNull(readers.remove(host)).close();
                 "lockstep_pair_in_sync{pair=\"vm1\"} 0.0",
                 "lockstep_pair_peer_connected{pair=\"vm1\"} 0.0",
                 "lockstep_pair_arbiter{arbiter=\"available\"");
+
+        // The guard for libvirt passes over the host that is down, and finds the guest on the other one.
+        MemberHost other = without(victim).get(without(victim).indexOf(primary) ^ 1);
+        Path ssh = Files.writeString(
+                primary.directory.resolve("ssh"),
+                "#!/bin/sh\ncase $* in *%s*) echo vm1 ;; *) exit 255 ;; esac\n".formatted(other));
+        assertTrue(ssh.toFile().setExecutable(true));
+        assertHas(
+                primary.runProgram("packaging/hooks/libvirt-guard vm1 prepare").errors(), "it is running on " + other);
     }
 
     @Test
@@ -262,7 +271,7 @@ Objects.requireNonNull(readers.remove(host)).close();
         MemberHost last = secondary(1);
         try (Load load = new Load(last.uri())) {
             load.closeReader(away);
-away.kill();
+            away.kill();
             awaitInSync(without(away));
             load.awaitWrites();
             victim.cutPower();
@@ -421,7 +430,6 @@ away.kill();
                     Files.mismatch(primary.disk(), host.disk()),
                     "the first offset at which %s differs".formatted(host));
         }
-        
     }
 
     private MemberHost secondary(int index) {

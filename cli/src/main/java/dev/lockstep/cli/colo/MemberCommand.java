@@ -58,6 +58,7 @@ final class MemberCommand implements Callable<Integer> {
             JsonNode members = status.has("members") ? status.path("members") : ofPair(status);
             ArrayNode rows = Json.array();
             for (JsonNode member : members) {
+                boolean isSelf = member.has("name") && member.get("name").equals(status.get("node"));
                 rows.addObject()
                         .put("MEMBER", member.path("name").asText("-"))
                         .put("ROLE", member.path("role").asText())
@@ -67,7 +68,7 @@ final class MemberCommand implements Callable<Integer> {
                                 member.has("promotable")
                                         ? member.path("promotable").asBoolean() ? "yes" : "no"
                                         : "-")
-                        .put("MONITOR", member.path("address").asText());
+                        .put("MONITOR", member.path("address").asText() + (isSelf ? " (this node)" : ""));
             }
             System.out.println(json ? Json.text(members) : AnswerTable.of(rows));
             return 0;

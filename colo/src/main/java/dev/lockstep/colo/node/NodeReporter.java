@@ -176,7 +176,7 @@ final class NodeReporter implements AutoCloseable {
             String to = status.condition().label();
             members.put(name, to);
             boolean isNews = from.equals(NO_MEMBER) ? !before.isEmpty() : role == Role.PRIMARY && !status.primary();
-if (isNews && !from.equals(to)) {
+            if (isNews && !from.equals(to)) {
                 boolean lost = status.condition() == Condition.DISCONNECTED
                         && status.error().isPresent();
                 String reason = switch (status.condition()) {
@@ -204,7 +204,8 @@ if (isNews && !from.equals(to)) {
                     writes(holdsWrites),
                     node.holdReason()
                             .filter(_ -> holdsWrites)
-                            .map(reason -> "they wait for " + reason).orElse(role == Role.PRIMARY ? "enough members are in sync" : cause));
+                            .map(reason -> "they wait for " + reason)
+                            .orElse(role == Role.PRIMARY ? "enough members are in sync" : cause));
         }
     }
 
