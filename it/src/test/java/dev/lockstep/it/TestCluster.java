@@ -40,7 +40,7 @@ import org.junit.jupiter.api.function.Executable;
 /// An etcd and the services of several hosts, which run in this JVM.
 final class TestCluster implements AutoCloseable {
     static final long SIZE = 8 << 20;
-    private static final Duration TIMEOUT = Duration.ofSeconds(90);
+    private static final Duration TIMEOUT = Duration.ofSeconds(40);
     private static final int BLOCK_BYTES = 4096;
 
     final Etcd etcd;
