@@ -59,6 +59,55 @@ class ClusterFaultsIT {
     }
 
     @Test
+    void the_only_survivor_of_three_takes_over_and_is_copied() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            VolumeStatus created = cluster.on("a").create("vm1", SIZE, 3);
+            String survivor = "a".equals(created.primary()) ? "b" : "a";
+            try (RemoteDevice disk = cluster.open(survivor, "vm1")) {
+                write(disk, 1);
+                cluster.on(survivor).setReplaceAfter(Duration.ofSeconds(1));
+                cluster.crash(members(created).stream()
+                        .filter(host -> !host.equals(survivor))
+                        .toArray(String[]::new));
+                cluster.join(cluster.configure("d", 0, "key", cluster.etcd.arbiterOptions()));
+                write(disk, 2);
+                assertWritten(disk, 1, 2);
+            }
+            assertEquals(
+                    2,
+                    cluster.awaitVolume("d", "vm1", it -> it.health() == VolumeStatus.Health.DEGRADED)
+                            .inSync());
+        }
+    }
+
+    @Test
+    void a_damaged_replica_is_rebuilt_and_a_pool_that_cannot_be_written_fails_a_create() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            VolumeStatus created = cluster.on("a").create("vm1", SIZE, 2);
+            cluster.stop("b");
+            for (String slot : List.of("state.0", "state.1")) {
+                Files.writeString(
+                        cluster.pool("b").resolve("vm1@" + created.id()).resolve(slot), "damaged");
+            }
+            ClusterService _ = cluster.start("b");
+            cluster.awaitAttention("a", "is damaged in both slots");
+            cluster.join(cluster.configure("c", 0, "key", cluster.etcd.arbiterOptions()));
+            cluster.on("a").setReplaceAfter(Duration.ofSeconds(1));
+            cluster.awaitStored("vm1", Set.of("a", "c"));
+            await().atMost(Duration.ofMinutes(1))
+                    .ignoreExceptions()
+                    .until(() -> Files.createDirectory(cluster.pool("b").resolve("catalog.json~")) != null);
+
+            assertRejected(
+                    "cannot create the volume 'vm2'", () -> cluster.on("a").create("vm2", SIZE, 3));
+
+            assertRejected("there is no volume", () -> cluster.on("a").volume("vm2"));
+            cluster.awaitStored("vm2", Set.of());
+            cluster.awaitAttention("a", "host b: cannot write");
+        }
+    }
+
+    @Test
     void hosts_are_drained_and_removed_without_losing_redundancy() throws Exception {
         try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
             VolumeStatus created = cluster.on("a").create("vm1", SIZE, 0);
@@ -182,8 +231,7 @@ class ClusterFaultsIT {
                 cluster.awaitHealthy("a");
             }
 
-            cluster.crash("a");
-            cluster.crash("b");
+            cluster.crash("a", "b");
             String _ = cluster.etcd.control("del lockstep/ --prefix");
             ClusterService _ = cluster.start("a");
             assertRejected("no response from b", () -> cluster.on("a").recover(false));

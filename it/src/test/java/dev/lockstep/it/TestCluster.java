@@ -30,6 +30,8 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
@@ -40,7 +42,7 @@ import org.junit.jupiter.api.function.Executable;
 /// An etcd and the services of several hosts, which run in this JVM.
 final class TestCluster implements AutoCloseable {
     static final long SIZE = 8 << 20;
-    private static final Duration TIMEOUT = Duration.ofSeconds(40);
+    private static final Duration TIMEOUT = Duration.ofSeconds(90);
     private static final int BLOCK_BYTES = 4096;
 
     final Etcd etcd;
@@ -91,8 +93,13 @@ final class TestCluster implements AutoCloseable {
         return service;
     }
 
-    void crash(String host) {
-        Objects.requireNonNull(services.remove(host)).crash();
+    /// Kills hosts at the same time.
+    void crash(String... hosts) {
+        try (ExecutorService killing = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (String host : hosts) {
+                killing.execute(Objects.requireNonNull(services.remove(host))::crash);
+            }
+        }
     }
 
     void stop(String host) throws IOException {

@@ -157,7 +157,7 @@ final class LocalHost implements AutoCloseable {
         } else if (store.isConnected()) {
             long version = view.catalog().version();
             long newer = store.stored().version() < version && store.stored().mayPrecede(view.catalog()) ? version : 0;
-            lease.renew(new Presence(publishedFreeBytes, poolFault, failedVolumes, newer));
+            lease.renew(new Presence(publishedFreeBytes, poolFault(), failedVolumes, newer));
         }
         return INTERVAL;
     }

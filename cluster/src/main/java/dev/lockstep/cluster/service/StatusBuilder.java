@@ -204,6 +204,12 @@ final class StatusBuilder {
         byHost.forEach((host, report) -> Stream.of(report.failure(), report.obstacle())
                 .filter(Objects::nonNull)
                 .forEach(reason -> notes.add("on %s: %s".formatted(host, reason))));
+        if (view.isCurrent()
+                && volume.origin() == null
+                && view.membership(volume).isEmpty()) {
+            notes.add(
+                    "etcd has lost its membership record; it cannot fail over until its members have stored it again");
+        }
         boolean needsHost = volume.hosts().size() < volume.replicas()
                 || volume.hosts().stream()
                         .anyMatch(host -> !reports.containsKey(host) || view.mode(host) == HostRecord.Mode.EVACUATED);

@@ -34,6 +34,7 @@ import org.slf4j.LoggerFactory;
 final class VolumeWorker {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 
+    private static final Duration STEP_INTERVAL = Duration.ofMillis(10);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final String name;
@@ -100,6 +101,7 @@ final class VolumeWorker {
     }
 
     private Duration run() throws IOException, InterruptedException {
+        idle = false;
         ClusterView view = host.store().view();
         boolean member = host.isMember(view);
         VolumeRecord volume = member ? view.catalog().volumes().get(name) : null;
@@ -164,7 +166,7 @@ final class VolumeWorker {
             return INTERVAL;
         }
         execute(view, step.get(), node);
-        return Duration.ZERO;
+        return STEP_INTERVAL;
     }
 
     /// Promotes the first primary of a new volume, and records the ID of its membership record.

@@ -28,7 +28,7 @@ public final class EtcdMirror implements AutoCloseable {
     }
 
     private static final Duration PROBE_INTERVAL = Duration.ofSeconds(2);
-    private static final Duration RETRY_DELAY = Duration.ofMillis(250);
+    private static final Duration RETRY_DELAY = Duration.ofMillis(500);
     private static final int QUEUED_RESULTS_MAX = 64;
 
     private final Etcd etcd;
