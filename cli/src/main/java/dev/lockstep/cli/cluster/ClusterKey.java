@@ -8,6 +8,7 @@ import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.SecureRandom;
 import java.util.HexFormat;
+import java.util.List;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 
@@ -44,11 +45,12 @@ final class ClusterKey {
 
     /// Reads a file that holds [#fileText].
     static ClusterKey read(Path file) throws IOException {
-        String text = TextFile.read(file).text();
+        List<TextFile.Line> lines = TextFile.read(file).statements("#");
         try {
-            return parse(text.substring(text.lastIndexOf(':') + 1));
+            return parse(lines.size() == 1 ? lines.getFirst().text().replaceAll("\\s#.*|^[^:]*:", "") : "");
         } catch (IOException e) {
-            throw new IOException("%s is not the key file of a cluster; copy it from another host".formatted(file), e);
+            throw new IOException(
+                    "%s does not hold exactly one key of a cluster; copy it from another host".formatted(file), e);
         }
     }
 

@@ -158,17 +158,19 @@ final class HostSetup {
         }
     }
 
+    /// Checks an existing etcd. One of `--etcd-hosts` may have no quorum yet, and only this cluster's key opens it.
     private void checkEtcd(HostConfig config, boolean founds) throws IOException, InterruptedException {
-        if (host.etcdMember().isEmpty()) {
-            if (founds && host.managed() != null) {
+        if (host.managed() != null) {
+            if (founds && host.etcdMember().isEmpty()) {
                 throw new UsageError("--address is not in --etcd-hosts; run `cluster init` on one of those hosts");
             }
-            try {
-                var _ = ClusterSetup.check(config);
-            } catch (IOException e) {
-                throw new IOException(
-                        "cannot %s the cluster: %s".formatted(founds ? "found" : "join", Failure.sentence(e)), e);
-            }
+            return;
+        }
+        try {
+            var _ = ClusterSetup.check(config);
+        } catch (IOException _) {
+            // On a busy host, the first request of a new JVM can exceed the time-out of the etcd client.
+            var _ = ClusterSetup.check(config);
         }
     }
 

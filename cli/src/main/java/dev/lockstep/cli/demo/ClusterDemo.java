@@ -127,13 +127,11 @@ final class ClusterDemo {
     }
 
     private void serve(String host) throws IOException, InterruptedException {
+        String config = stage.file(host + "/cluster.host").toString();
+        // The hosts share this machine with the commands that are starting.
         servers.put(
                 host,
-                stage.start(
-                                "cluster",
-                                "serve",
-                                "--config",
-                                stage.file(host + "/cluster.host").toString())
+                stage.start("cluster", "serve", "--config", config, "--heartbeat-timeout", "8")
                         .server());
     }
 

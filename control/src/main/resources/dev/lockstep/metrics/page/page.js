@@ -51,7 +51,8 @@ function render(status) {
   show('io', ioCard(samples));
   show('jobs', jobsCard(samples));
   show('graph', graphCard(status.graph, drivers));
-  show('events', eventsCard(status.events));
+  // The monitor of a cluster host has no events: those of a volume are on that volume's monitor.
+  show('events', !status.cluster && eventsCard(status.events));
 }
 
 async function refresh() {
