@@ -130,6 +130,26 @@ final class NodeHostIT {
     }
 
     @Test
+    void threads_do_not_grow_with_the_volumes() throws Exception {
+        create("vm0", 0, UnaryOperator.identity());
+        create("vm1", 0, UnaryOperator.identity());
+        long threads = platformThreads();
+
+        for (int i = 2; i < 10; i++) {
+            create("vm" + i, 0, UnaryOperator.identity());
+        }
+
+        until(() -> platformThreads() <= threads);
+    }
+
+    /// Counts the threads of replication and of monitors. Pools, which have their own limits, are left out.
+    private static long platformThreads() {
+        return Thread.getAllStackTraces().keySet().stream()
+                .filter(thread -> thread.getName().matches("(colo-(?!actor)|qmp-|HttpClient).*"))
+                .count();
+    }
+
+    @Test
     void a_hung_disk_and_a_stopped_replica_leave_other_volumes_running() throws Exception {
         HangingDisks hanging = new HangingDisks();
         create("hung", 0, hanging);
@@ -165,9 +185,13 @@ final class NodeHostIT {
 
     @Test
     void a_client_of_the_monitor_selects_a_volume() throws Exception {
-        create("vm1", 1, UnaryOperator.identity());
         Address monitor = Address.parse(hosts.get(1).member().monitor());
         QmpClient.Listener deaf = new QmpClient.Listener() {};
+        hosts.get(1).attach("vm1", members(3));
+        try (QmpClient attached = QmpClient.connect(monitor, TIMEOUT, null, "vm1", deaf)) {
+            create("vm1", 1, UnaryOperator.identity());
+            until(() -> !attached.isOpen());
+        }
 
         try (QmpClient volume = QmpClient.connect(monitor, TIMEOUT, null, "vm1", deaf);
                 QmpClient host = QmpClient.connect(monitor, TIMEOUT, deaf)) {

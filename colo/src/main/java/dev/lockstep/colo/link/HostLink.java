@@ -206,7 +206,7 @@ public final class HostLink {
                 disconnect();
             }
             notifyEach(current, poll -> poll.listener.failed(e));
-        } catch (IOException | InterruptedException | RuntimeException e) {
+        } catch (IOException | InterruptedException | RuntimeException | Error e) {
             disconnect();
             IOException cause = new IOException(e.getMessage(), e);
             notifyEach(current, poll -> poll.listener.failed(cause));

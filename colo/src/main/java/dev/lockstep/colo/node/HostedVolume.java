@@ -1,11 +1,15 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.volume.HostVolume;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.time.InstantSource;
 import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -19,7 +23,7 @@ final class HostedVolume {
     private final HostVolume volume;
 
     /// The volume's monitor while there is no replica.
-    private final QmpServer attachment = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
+    private volatile QmpServer attachment;
 
     /// Lets one thread at a time start or stop the replica.
     private final Semaphore changing = new Semaphore(1);
@@ -33,8 +37,14 @@ final class HostedVolume {
     HostedVolume(String name, HostVolume volume) {
         this.name = name;
         this.volume = volume;
-        volume.commands(() -> failure).forEach(command -> command.register(attachment));
+        attachment = newAttachment();
         volume.forward();
+    }
+
+    private QmpServer newAttachment() {
+        QmpServer monitor = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
+        volume.commands(() -> failure).forEach(command -> command.register(monitor));
+        return monitor;
     }
 
     HostVolume volume() {
@@ -62,14 +72,18 @@ final class HostedVolume {
                         .formatted(name, closed ? "the volume has been detached" : "this host already runs one"));
             }
             try {
-                ReplicaNode node = ReplicaNode.start(options, hosting, starting -> {
+                ReplicaNode node = onPlatformThread(() -> ReplicaNode.start(options, hosting, starting -> {
                     replica = starting;
                     return starting;
-                });
+                }));
+                // Its clients reconnect, and reach the replica.
+                QmpServer replaced = attachment;
+                attachment = newAttachment();
+                replaced.close();
                 failure = null;
                 Thread.ofVirtual().name("colo-replica-" + name).start(() -> closeAtEnd(node));
                 return node;
-            } catch (IOException | InterruptedException | RuntimeException e) {
+            } catch (IOException | RuntimeException e) {
                 replica = null;
                 throw e;
             }
@@ -123,10 +137,36 @@ final class HostedVolume {
         ReplicaNode node = replica;
         try {
             if (node != null) {
-                ending.end(node);
+                boolean _ = onPlatformThread(() -> {
+                    ending.end(node);
+                    return true;
+                });
             }
         } finally {
             replica = null;
+        }
+    }
+
+    /// Opens or closes files, and waits without reacting to interrupts. On a hung disk, a virtual thread would pin one
+    /// of the few carriers that all volumes need.
+    private static <T> T onPlatformThread(Callable<T> work) throws IOException {
+        try {
+            return CompletableFuture.supplyAsync(
+                            () -> {
+                                try {
+                                    return work.call();
+                                } catch (Exception e) {
+                                    throw new CompletionException(e);
+                                }
+                            },
+                            IoPool::start)
+                    .join();
+        } catch (CompletionException e) {
+            switch (e.getCause()) {
+                case IOException cause -> throw cause;
+                case RuntimeException cause -> throw cause;
+                case null, default -> throw new IOException(e.getCause());
+            }
         }
     }
 

@@ -262,7 +262,7 @@ final class NodeExports implements HostVolume.Replica {
             return;
         }
         PrimaryVolume current = primary;
-        forwarder.setEnabled(node.role() == Role.SECONDARY);
+        forwarder.setEnabled(node.role() == Role.SECONDARY || (node.hasMembers() && node.state() == State.FAILED));
         node.name().ifPresent(volume::setHost);
         node.membership().ifPresent(record -> forwarder.follow(record.version(), record.members()));
         boolean isPrimary = hasPath && node.role() == Role.PRIMARY && node.state() != State.FAILED;
