@@ -373,7 +373,7 @@ public final class Actor implements AutoCloseable {
         }
     }
 
-    /// Whether a step of a healthy member has only advanced its timers, so that the executor need not receive it.
+    /// Whether a step of an idle member has only advanced its timers, so that the executor need not receive it.
     private boolean isRoutine(Event event, Step step) {
         ReplicaState next = step.node();
         return (event instanceof Event.Clock
@@ -382,8 +382,10 @@ public final class Actor implements AutoCloseable {
                         || event instanceof Event.MembershipRead)
                 && step.actions().isEmpty()
                 && next.hasMembers()
-                && node.state() == State.RUNNING
-                && next.state() == State.RUNNING
+                && (next.state() == State.RUNNING || next.state() == State.DEGRADED)
+                && next.state() == node.state()
+                && next.isIdle()
+                && node.isIdle()
                 && next.isConnected() == node.isConnected();
     }
 

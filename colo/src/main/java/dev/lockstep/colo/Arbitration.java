@@ -29,6 +29,9 @@ final class Arbitration implements AutoCloseable {
     /// After this many polls without a lease, a secondary that is in sync reports that it is missing.
     private static final int POLLS_WITHOUT_LEASE_MAX = 10;
 
+    /// A membership record that has not changed is posted again after this many polls.
+    private static final int REPORT_POLLS = 10;
+
     private final Arbiter arbiter;
     private final @Nullable Fence fence;
     private final Actor actor;
@@ -43,6 +46,11 @@ final class Arbitration implements AutoCloseable {
 
     /// Used only by the keeper thread.
     private int pollsWithoutLease;
+
+    /// The record that was last posted, and the polls that have found it since. Used only by the keeper thread.
+    private Optional<Membership> reported = Optional.empty();
+
+    private long unchangedPolls;
 
     Arbitration(ArbiterOptions options, @Nullable Fence fence, Actor actor) throws IOException {
         this.arbiter = new EtcdArbiter(options);
@@ -146,7 +154,11 @@ final class Arbitration implements AutoCloseable {
             Nonce volume = node.record().get().identity().pair();
             Optional<Membership> known = node.membership();
             boolean current = known.isPresent() && arbiter.confirms(volume, known.get());
-            actor.post(new Event.MembershipRead(current ? known : arbiter.membership(volume)));
+            unchangedPolls = current && known.equals(reported) ? unchangedPolls + 1 : 0;
+            if (unchangedPolls % REPORT_POLLS == 0) {
+                reported = current ? known : arbiter.membership(volume);
+                actor.post(new Event.MembershipRead(reported));
+            }
         }
         if (node.record().isEmpty()) {
             arbiter.ping();

@@ -22,6 +22,9 @@ final class SharedEtcd implements EtcdMirror.Listener {
     /// How long the outcome of a health check applies.
     private static final long HEALTH_NANOS = TimeUnit.SECONDS.toNanos(2);
 
+    /// How long the records apply after the watch has failed.
+    private static final long STALE_NANOS_MAX = TimeUnit.SECONDS.toNanos(10);
+
     /// Guards: CLIENTS, and changes of `users` and `mirror` of each.
     private static final ReentrantLock LOCK = new ReentrantLock();
 
@@ -36,6 +39,10 @@ final class SharedEtcd implements EtcdMirror.Listener {
     private final Map<String, Membership> records = new ConcurrentHashMap<>();
 
     private volatile boolean watching;
+
+    /// When the watch last failed.
+    private volatile long watchedNanos = System.nanoTime() - STALE_NANOS_MAX;
+
     private final AtomicLong checkedNanos = new AtomicLong(System.nanoTime() - HEALTH_NANOS);
     private volatile @Nullable String fault;
 
@@ -85,7 +92,9 @@ final class SharedEtcd implements EtcdMirror.Listener {
         if (!watching) {
             startWatching();
         }
-        return watching && record.equals(records.get(PairKeys.key(volume, PairKeys.MEMBERS)));
+        // If every node read its record after each slow response, that would keep etcd slow.
+        return (watching || System.nanoTime() - watchedNanos < STALE_NANOS_MAX)
+                && record.equals(records.get(PairKeys.key(volume, PairKeys.MEMBERS)));
     }
 
     /// Whether more than one node uses the client.
@@ -146,6 +155,9 @@ final class SharedEtcd implements EtcdMirror.Listener {
 
     @Override
     public void unavailable(String reason) {
-        watching = false;
+        if (watching) {
+            watchedNanos = System.nanoTime();
+            watching = false;
+        }
     }
 }

@@ -87,7 +87,12 @@ public record Membership(
 
     /// Returns the member with a name.
     public Optional<Member> member(String name) {
-        return members.stream().filter(member -> member.name().equals(name)).findFirst();
+        for (Member member : members) {
+            if (member.name().equals(name)) {
+                return Optional.of(member);
+            }
+        }
+        return Optional.empty();
     }
 
     /// Returns how many members must be in sync for a write. The default is 1 for up to two members and 2 for more,

@@ -60,6 +60,9 @@ final class IoWatchdog {
 
     /// Returns one of the operations that have exceeded the time-out since the last call.
     Optional<Operation> poll() {
+        if (running.isEmpty()) {
+            return Optional.empty();
+        }
         long now = System.nanoTime();
         Operation found = null;
         for (Operation operation : running) {
