@@ -149,6 +149,11 @@ final class Election {
 
     /// Asks the other members, and claims the role if it is time.
     static void clock(Transition t) {
+        if (t.peer.connected && t.node.isIdle() && t.node.recording.proposal.isPresent()) {
+            // The primary is back after a claim has failed.
+            t.node.recording.proposal = Optional.empty();
+            t.node.error = Optional.empty();
+        }
         if (t.peer.connected || t.node.membership.isEmpty()) {
             t.node.members.values().forEach(member -> member.answer = member.answer.filter(_ -> !t.peer.connected));
             return;

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
@@ -42,14 +43,15 @@ final class InSyncSet {
     /// Returns what the primary's writes wait for.
     static Optional<String> holdReason(ReplicaState node) {
         Membership record = node.membership.orElseThrow();
-        List<String> missing = node.members.values().stream()
-                .filter(it -> !it.required && contains(node, it))
-                .map(it -> it.name)
-                .toList();
-        long present = 1
-                + node.members.values().stream()
-                        .filter(it -> it.required && record.inSync().contains(it.name))
-                        .count();
+        List<String> missing = new ArrayList<>();
+        int present = 1;
+        for (MemberState member : node.members.values()) {
+            if (member.required) {
+                present += record.inSync().contains(member.name) ? 1 : 0;
+            } else if (contains(node, member)) {
+                missing.add(member.name);
+            }
+        }
         if (present < minimum(node)) {
             return Optional.of("%d members in sync (the minimum), and %d %s"
                     .formatted(minimum(node), present, present == 1 ? "is" : "are"));
@@ -60,7 +62,7 @@ final class InSyncSet {
         // A removed member is no longer listed, and counts until its removal is stored.
         boolean stored = node.recording
                 .durable
-                .filter(it -> it.inSync().stream()
+                .filter(it -> it.equals(record) || it.inSync().stream()
                         .allMatch(name -> record.member(name).isPresent()))
                 .isPresent();
         return stored ? Optional.empty() : Optional.of("the state file");
@@ -89,7 +91,7 @@ final class InSyncSet {
             propose(t, record.setting(configured, record.writers()), Requester.SELF);
         } else if (t.node.recording.regression.isPresent()) {
             propose(t, record, Requester.SELF);
-        } else if (required(t).size() >= record.minimum()) {
+        } else if (t.node.recording.overridden && required(t).size() >= record.minimum()) {
             t.node.recording.overridden = false;
         }
     }
@@ -97,10 +99,11 @@ final class InSyncSet {
     /// Returns the primary, and the members of the set that receive every write.
     private static Set<String> required(Transition t) {
         Set<String> names = new TreeSet<>(Set.of(t.name()));
-        t.node.members.values().stream()
-                .filter(it ->
-                        it.required && (it.isEqual() || t.membership().inSync().contains(it.name)))
-                .forEach(it -> names.add(it.name));
+        for (MemberState member : t.node.members.values()) {
+            if (member.required && (member.isEqual() || t.membership().inSync().contains(member.name))) {
+                names.add(member.name);
+            }
+        }
         return names;
     }
 

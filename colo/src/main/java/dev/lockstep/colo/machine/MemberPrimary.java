@@ -15,9 +15,10 @@ final class MemberPrimary {
         for (MemberState member : t.node.members.values()) {
             MemberSession.expect(t, member);
             member.equalAtSwitchover = recording.equal.contains(member.name);
+            // A predecessor that has handed over without naming itself as equal is stopping, even if it has answered.
             if (recording.predecessor.equals(Optional.of(member.name))
                     && !member.equalAtSwitchover
-                    && Election.answer(t.nanos, member).isEmpty()) {
+                    && (!recording.equal.isEmpty() || Election.answer(t.nanos, member).isEmpty())) {
                 member.droppableNanos = t.nanos;
             }
             member.answer = Optional.empty();
@@ -139,8 +140,7 @@ final class MemberPrimary {
     }
 
     private static void updateState(Transition t) {
-        Optional<String> hold = InSyncSet.holdReason(t.node);
-        if (hold.isPresent() && t.node.state == State.WAITING) {
+        if (t.node.state == State.WAITING && InSyncSet.holdReason(t.node).isPresent()) {
             return;
         }
         List<MemberStatus> behind = t.node.members().stream()
