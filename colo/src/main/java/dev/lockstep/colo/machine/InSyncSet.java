@@ -62,8 +62,9 @@ final class InSyncSet {
         // A removed member is no longer listed, and counts until its removal is stored.
         boolean stored = node.recording
                 .durable
-                .filter(it -> it.equals(record) || it.inSync().stream()
-                        .allMatch(name -> record.member(name).isPresent()))
+                .filter(it -> it.equals(record)
+                        || it.inSync().stream()
+                                .allMatch(name -> record.member(name).isPresent()))
                 .isPresent();
         return stored ? Optional.empty() : Optional.of("the state file");
     }

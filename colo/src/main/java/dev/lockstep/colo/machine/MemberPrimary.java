@@ -18,7 +18,8 @@ final class MemberPrimary {
             // A predecessor that has handed over without naming itself as equal is stopping, even if it has answered.
             if (recording.predecessor.equals(Optional.of(member.name))
                     && !member.equalAtSwitchover
-                    && (!recording.equal.isEmpty() || Election.answer(t.nanos, member).isEmpty())) {
+                    && (!recording.equal.isEmpty()
+                            || Election.answer(t.nanos, member).isEmpty())) {
                 member.droppableNanos = t.nanos;
             }
             member.answer = Optional.empty();

@@ -51,9 +51,13 @@ enum MemberFault {
         }
     }
 
-    /// Returns for how long clients may have to wait. Only the I/O time-out shows that a disk hangs.
+    /// Returns for how long clients may have to wait. A stop waits for no time-out, and a hung disk for a long one.
     long outageMillis() {
-        return FAILOVER_MILLIS + (this == HUNG_DISK ? TestSettings.IO_TIMEOUT_NANOS / World.MILLI : 0);
+        return switch (this) {
+            case STOP -> 2 * MemberWorld.TICK_MILLIS;
+            case HUNG_DISK -> FAILOVER_MILLIS + TestSettings.IO_TIMEOUT_NANOS / World.MILLI;
+            default -> FAILOVER_MILLIS;
+        };
     }
 
     boolean losesBitmap() {

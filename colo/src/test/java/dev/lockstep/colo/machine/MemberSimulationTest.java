@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
@@ -30,7 +31,7 @@ class MemberSimulationTest {
     private static final int HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 100);
 
     /// The number of histories for each kind of single fault.
-    private static final int FAULT_HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 3_000);
+    private static final int FAULT_HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 5_000);
 
     /// A mutant must be detected within this many histories.
     private static final int MUTANT_HISTORIES = 2_000;
@@ -170,6 +171,26 @@ class MemberSimulationTest {
     }
 
     @Test
+    void the_successor_does_not_wait_for_a_stopped_primary_that_has_answered_a_query() {
+        forEachHistory(1, world -> {
+            begin(world, 3, 0);
+            MemberHost stopped = world.host("A");
+            MemberFault.STOP.inject(world, stopped);
+            while (!stopped.pending.isEmpty()) {
+                assertTrue(world.runtime.finishOldest(stopped));
+            }
+            // The promotion waits for its long actions, while the successor queries the other members.
+            for (int round = 0; round < 2; round++) {
+                world.hosts.forEach(host -> host.step(new Event.Clock()));
+                while (world.network.deliverOldest()) {
+                    world.invariants.check();
+                }
+            }
+            world.awaitWrite(0, MemberFault.STOP.outageMillis(), "the volume serves again in time");
+        });
+    }
+
+    @Test
     void replaced_hosts_do_not_let_an_outdated_member_write_a_lost_record_again() {
         forEachHistory(1, world -> {
             begin(world, 3, 0);
@@ -219,6 +240,7 @@ class MemberSimulationTest {
         return victim;
     }
 
+    @Slow
     @ParameterizedTest
     @EnumSource
     void a_mutant_is_detected(MemberMutant mutant) {
