@@ -199,6 +199,14 @@ final class HostSetup {
                 SystemServices.startEtcd(files, etcdSettings());
             }
             SystemServices.start(files, configFile);
+            if (host.managed() == null) {
+                // etcd has just responded, so a fault is a refusal: another host was faster with the same name or
+                // another key.
+                String fault = awaitRegistration();
+                if (fault != null) {
+                    throw new IOException("cannot set this host up: " + fault);
+                }
+            }
         } catch (IOException e) {
             if (!isRepeat) {
                 SystemServices.stop();
@@ -225,11 +233,17 @@ final class HostSetup {
                     "Started %s on %s. The cluster forms when a majority of the etcd hosts has joined.%n",
                     SystemServices.UNIT, host.name());
         } else {
-            System.out.println(awaitRegistration());
+            String fault = awaitRegistration();
+            System.out.println(
+                    fault == null
+                            ? host.name() + " is in the cluster."
+                            : "Started %s on %s, but it is not in the cluster yet: %s. It keeps trying; see `lockstep cluster status`."
+                                    .formatted(SystemServices.UNIT, host.name(), fault));
         }
     }
 
-    private String awaitRegistration() throws IOException, InterruptedException {
+    /// Waits until the service has registered. Returns null if it has, and otherwise the cause.
+    private @Nullable String awaitRegistration() throws IOException, InterruptedException {
         long deadline = System.nanoTime() + REGISTRATION_TIMEOUT.toNanos();
         try (ClusterClient client = new ClusterOption().client()) {
             while (true) {
@@ -237,19 +251,10 @@ final class HostSetup {
                 if (status.fault() == null
                         && status.hosts().stream()
                                 .anyMatch(each -> each.online() && each.name().equals(host.name()))) {
-                    return "%s is in the cluster. Its hosts are: %s"
-                            .formatted(
-                                    host.name(),
-                                    status.hosts().stream()
-                                            .map(ClusterStatus.HostStatus::name)
-                                            .collect(Collectors.joining(", ")));
+                    return null;
                 }
                 if (System.nanoTime() - deadline > 0) {
-                    return "Started %s on %s, but it is not in the cluster yet: %s. It keeps trying; see `lockstep cluster status`."
-                            .formatted(
-                                    SystemServices.UNIT,
-                                    host.name(),
-                                    Objects.requireNonNullElse(status.fault(), "it has not registered"));
+                    return Objects.requireNonNullElse(status.fault(), "it has not registered");
                 }
                 Thread.sleep(POLL_INTERVAL);
             }
