@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
@@ -104,6 +105,34 @@ class ClusterFaultsIT {
             assertRejected("there is no volume", () -> cluster.on("a").volume("vm2"));
             cluster.awaitStored("vm2", Set.of());
             cluster.awaitAttention("a", "host b: cannot write");
+        }
+    }
+
+    @Test
+    @NeedsRoot
+    void a_volume_recovers_by_itself_when_its_full_pool_has_space_again() throws Exception {
+        Path pool = Files.createDirectory(directory.resolve("pool-a"));
+        Peer.run("mount", "-t", "tmpfs", "-o", "size=20m", "lockstep-test", pool.toString())
+                .expectSuccess();
+        try (TestCluster cluster = new TestCluster(directory, "a")) {
+            VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                write(disk, 1);
+                Path filler = pool.resolve("filler");
+                assertRejected("No space left", () -> Files.write(filler, new byte[20 << 20]));
+                assertRejected("No space left", () -> write(disk, 2));
+                cluster.awaitAttention("a", "less than 5 % of its pool free");
+                assertRejected(
+                        "cannot create the volume 'vm2'", () -> cluster.on("a").create("vm2", SIZE, 1));
+
+                Files.delete(filler);
+                await().atMost(Duration.ofMinutes(2)).ignoreExceptions().untilAsserted(() -> write(disk, 2));
+                assertWritten(disk, 1, 2);
+            }
+            cluster.awaitHealthy("a");
+            assertEquals(Set.of(), cluster.stored("vm2"));
+        } finally {
+            Peer.run("umount", "--lazy", pool.toString()).expectSuccess();
         }
     }
 

@@ -32,7 +32,10 @@ import org.slf4j.LoggerFactory;
 ///
 /// [#failure] and [#report] may be called from any thread, and the rest only by the volume's worker.
 final class LocalReplica {
-    private static final long RESTART_NANOS = TimeUnit.SECONDS.toNanos(10);
+    /// A failed replica is restarted after as long as it had been failing, but no later than this.
+    private static final long RESTART_NANOS_MAX = TimeUnit.SECONDS.toNanos(30);
+
+    private static final long RESTART_NANOS_MIN = TimeUnit.SECONDS.toNanos(2);
     private static final long IMAGE_CHECK_NANOS = TimeUnit.SECONDS.toNanos(10);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
@@ -68,7 +71,7 @@ final class LocalReplica {
         try {
             if (failure == null && started) {
                 check(volume, now);
-            } else if (failure == null || now - failedNanos >= RESTART_NANOS) {
+            } else if (failure == null || now - failedNanos >= restartNanos()) {
                 start(volume, members);
             }
         } catch (IOException | IllegalArgumentException e) {
@@ -84,6 +87,10 @@ final class LocalReplica {
                 volume.id(),
                 failure != null && failingSeconds >= view.catalog().settings().replaceAfterSeconds());
         return nodes.replica(name).filter(_ -> failure == null);
+    }
+
+    private long restartNanos() {
+        return Math.clamp(failedNanos - failingSince.orElse(failedNanos), RESTART_NANOS_MIN, RESTART_NANOS_MAX);
     }
 
     private void start(VolumeRecord volume, List<Member> members) throws IOException, InterruptedException {

@@ -177,7 +177,7 @@ final class StatusBuilder {
         if (volume.origin() != null) {
             return VolumeStatus.Health.CREATING;
         }
-        if (primary.isEmpty() || primary.get().holdsWrites()) {
+        if (primary.isEmpty() || primary.get().holdsWrites() || inSync == 0) {
             return VolumeStatus.Health.UNAVAILABLE;
         }
         if (inSync >= volume.replicas()) {

@@ -34,6 +34,7 @@ import org.slf4j.LoggerFactory;
 final class VolumeWorker {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 
+    private static final Duration SETTLED_INTERVAL = Duration.ofSeconds(5);
     private static final Duration STEP_INTERVAL = Duration.ofMillis(10);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
@@ -163,10 +164,18 @@ final class VolumeWorker {
         Optional<NodeFacts> facts = replica.report().map(HostReport.NodeReport::facts);
         Optional<Step> step = facts.flatMap(it -> ReplicaRules.next(view, lost.get(), host.name(), volume, it));
         if (step.isEmpty()) {
-            return INTERVAL;
+            return facts.filter(it -> isSettled(view, volume, it)).isPresent() ? SETTLED_INTERVAL : INTERVAL;
         }
         execute(view, step.get(), node);
         return STEP_INTERVAL;
+    }
+
+    /// Whether only a change of the view, which wakes the worker, or a failure of the replica can cause work.
+    private boolean isSettled(ClusterView view, VolumeRecord volume, NodeFacts facts) {
+        return view.mode(host.name()) == HostRecord.Mode.ACTIVE
+                && volume.surplus().isEmpty()
+                && facts.sizeBytes() >= volume.sizeBytes()
+                && facts.membership().inSync().equals(Set.copyOf(volume.hosts()));
     }
 
     /// Promotes the first primary of a new volume, and records the ID of its membership record.
