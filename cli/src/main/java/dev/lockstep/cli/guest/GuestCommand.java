@@ -80,7 +80,8 @@ public final class GuestCommand implements Callable<Integer> {
             String place = status.has("host") && !state.equals("stopped")
                     ? " on " + status.path("host").asText()
                     : "";
-            System.out.println(json ? Json.text(status) : status.path("name").asText() + ": " + state + place);
+            System.out.println(
+                    json ? status.toPrettyString() : status.path("name").asText() + ": " + state + place);
             return 0;
         }
 
@@ -201,8 +202,9 @@ public final class GuestCommand implements Callable<Integer> {
                 guests = status.guests();
             }
             if (json) {
-                System.out.println(Json.text(Json.array()
-                        .addAll(guests.stream().map(RecordJson::tree).toList())));
+                System.out.println(Json.array()
+                        .addAll(guests.stream().map(RecordJson::tree).toList())
+                        .toPrettyString());
                 return 0;
             }
             System.out.println(

@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Locale;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.Semaphore;
@@ -19,7 +20,7 @@ import org.slf4j.LoggerFactory;
 
 /// Carries out the decisions of [GuestRules] on one host. Thread-safe, but each guest takes one step at a time.
 final class GuestAgent implements AutoCloseable {
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.guest");
 
     /// The distance of the port for migrations from a host's `listen` port.
     private static final int TUNNEL_PORT_OFFSET = 2;
@@ -47,7 +48,7 @@ final class GuestAgent implements AutoCloseable {
         Optional<Entry> read = catalog.find(catalog.current(), name);
         if (read.isPresent() && read.get().guest().definition().volumes().contains(volume)) {
             host.volumes().setWriters(volume, read.get().guest().writers());
-            catalog.replace(read.get(), read.get().guest().fenceConfirmed(volume));
+            boolean _ = catalog.replace(read.get(), read.get().guest().fenceConfirmed(volume));
         }
     }
 
@@ -67,15 +68,23 @@ final class GuestAgent implements AutoCloseable {
         if (action.isEmpty()) {
             return false;
         }
-        catalog.replace(read, carryOut(action.get(), guest, view));
+        Guest next = carryOut(action.get(), guest, view);
+        if (catalog.replace(read, next)
+                && (next.phase() != guest.phase() || !next.host().equals(guest.host()))) {
+            LOG.info("{}: {} -> {}", guest.name(), describe(guest), describe(next));
+        }
         // The pause after a start slows down a guest that keeps crashing.
         return action.get() != Command.START && action.get() != Command.SHUT_DOWN;
+    }
+
+    private static String describe(Guest guest) {
+        return guest.phase().name().toLowerCase(Locale.ROOT) + " on " + guest.host();
     }
 
     /// Returns the record after an action.
     private Guest carryOut(Action action, Guest guest, ClusterView view) throws IOException, InterruptedException {
         if (action instanceof Command command) {
-            LOG.info("guest {}: {}", guest.name(), command.description);
+            LOG.info("{}: {}", guest.name(), command.description);
         }
         Definition domain = guest.definition();
         return switch (action) {
@@ -127,7 +136,7 @@ final class GuestAgent implements AutoCloseable {
     }
 
     private static Guest logged(Guest failed) {
-        LOG.warn("guest {}: {}", failed.name(), failed.error());
+        LOG.warn("{}: {}", failed.name(), failed.error());
         return failed;
     }
 

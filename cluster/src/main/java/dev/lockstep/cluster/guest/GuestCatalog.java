@@ -13,6 +13,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import org.slf4j.Logger;
@@ -137,12 +138,16 @@ final class GuestCatalog {
                 write(view, change.apply(require(view, name).guest(), view)));
     }
 
-    /// Replaces a record, unless it has changed since it was read.
-    void replace(Entry read, Guest next) throws IOException, InterruptedException {
+    /// Replaces a record, unless it has changed since it was read. Returns whether it was replaced.
+    boolean replace(Entry read, Guest next) throws IOException, InterruptedException {
+        AtomicBoolean replaced = new AtomicBoolean();
         if (!next.equals(read.guest())) {
-            ClusterView _ = store.update(
-                    view -> find(view, next.name()).equals(Optional.of(read)) ? write(view, next) : new CatalogEdit());
+            ClusterView _ = store.update(view -> {
+                replaced.set(find(view, next.name()).equals(Optional.of(read)));
+                return replaced.get() ? write(view, next) : new CatalogEdit();
+            });
         }
+        return replaced.get();
     }
 
     private static CatalogEdit write(ClusterView view, Guest guest) {

@@ -6,6 +6,7 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.InputStreamReader;
+import java.net.SocketException;
 import java.net.UnixDomainSocketAddress;
 import java.nio.channels.Channels;
 import java.nio.channels.SocketChannel;
@@ -82,6 +83,11 @@ record LibvirtHelper(Path socket) {
                 throw new IOException(reply[0]);
             }
             return reply[1].strip();
+        } catch (SocketException e) {
+            throw new IOException(
+                    "the helper for libvirt has closed the connection (%s), as it does while the host shuts down"
+                            .formatted(e.getMessage()),
+                    e);
         }
     }
 
