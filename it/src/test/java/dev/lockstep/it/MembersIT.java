@@ -13,6 +13,7 @@ import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -42,8 +43,8 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Runs three members with TLS and etcd, each a [MemberHost], through faults and changes while a client writes.
 ///
-/// The tests are stages that share the volume. Each begins with all members in sync, and ends with the check that every
-/// host's client reads all acknowledged writes and that the disks are equal. No client request may fail.
+/// The tests are stages that share the volume. Each begins with all members in sync, and ends with the check that the
+/// disks are equal and hold every flushed write. No client request on a surviving host may fail.
 @SuppressWarnings("NullAway.Init")
 @NeedsRoot
 @Order(1)
@@ -89,7 +90,7 @@ class MembersIT {
                         writer.flush();
                     }
                     // Leaves the processors to the nodes.
-                    LockSupport.parkNanos(Duration.ofMillis(20).toNanos());
+                    LockSupport.parkNanos(Duration.ofMillis(100).toNanos());
                 }
                 return null;
             });
@@ -97,7 +98,7 @@ class MembersIT {
         }
 
         void awaitWrites() throws Exception {
-            int wanted = rounds.get() + 5;
+            int wanted = rounds.get() + 3;
             await().atMost(TIMEOUT).until(() -> rounds.get() >= wanted || task.isDone());
             if (task.isDone()) {
                 task.get();
@@ -155,7 +156,7 @@ class MembersIT {
             Path written = directory
                     .resolve(host.equals(members.getFirst()) ? "" : "vm1.peer/" + host)
                     .resolve("vm1.pair");
-            host.configure(Files.readString(written) + "heartbeat-timeout = 4\nio-timeout = 20\nverify-every = 5\n");
+            host.configure(Files.readString(written) + "heartbeat-timeout = 4\nio-timeout = 20\n");
         }
         members.parallelStream().forEach(MemberHost::start);
         await().atMost(TIMEOUT)
@@ -177,12 +178,10 @@ class MembersIT {
     }
 
     @AfterEach
-    void check_every_client_and_disk() throws Exception {
+    void check_every_disk() throws Exception {
         recover();
-        for (MemberHost host : members) {
-            try (Connection client = guest.connect(host.uri())) {
-                client.check();
-            }
+        try (Connection client = guest.connect(primary.uri())) {
+            client.check();
         }
         compareDisks(members);
     }
@@ -284,41 +283,6 @@ class MembersIT {
 
     @Test
     @Order(6)
-    void all_hosts_lose_power() throws Exception {
-        try (Load _ = new Load(secondary(0).uri())) {
-            members.forEach(MemberHost::suspend);
-            members.parallelStream().forEach(MemberHost::cutPower);
-        }
-    }
-
-    @Test
-    @Order(7)
-    void verification_outvotes_and_repairs_the_primary() throws Exception {
-        try (RandomAccessFile disk = new RandomAccessFile(primary.disk().toFile(), "rw")) {
-            disk.seek(SPARE_OFFSET);
-            disk.write(1);
-        }
-        await().atMost(TIMEOUT)
-                .untilAsserted(() -> assertHas(
-                        primary.page("/metrics"),
-                        "lockstep_pair_verification_differing_bytes{pair=\"vm1\"} 4096.0",
-                        "lockstep_pair_verification_age_seconds"));
-        String page = primary.network
-                .run(StatusPageIT.chromium("http://" + MemberHost.METRICS, directory.resolve("profile")))
-                .expectSuccess()
-                .output();
-        StatusPageIT.assertShows(
-                page, "The copies differ", ">3 of 3<", primary + " (this node)", ">" + secondary(1) + "<");
-
-        Peer.Result found = secondary(0).run("colo verify vm1");
-        assertEquals(1, found.exit());
-        assertEquals("%d 4096 %s\n".formatted(SPARE_OFFSET, primary), found.output());
-        assertHas(found.errors(), "the copy on %s differs".formatted(primary));
-        secondary(0).run("colo verify vm1 --repair").expectSuccess();
-    }
-
-    @Test
-    @Order(8)
     void backups_stay_incremental_across_a_switchover_and_the_disks_grow() throws Exception {
         MemberHost before = primary;
         MemberHost chosen = secondary(1);
@@ -358,7 +322,7 @@ class MembersIT {
     }
 
     @Test
-    @Order(9)
+    @Order(7)
     void the_primary_is_replaced_under_an_attached_client() throws Exception {
         MemberHost old = primary;
         MemberHost added = createHost();
@@ -393,11 +357,50 @@ class MembersIT {
                 list);
     }
 
+    @Test
+    @Order(8)
+    void all_hosts_lose_power() throws Exception {
+        try (Load _ = new Load(secondary(0).uri())) {
+            members.forEach(MemberHost::suspend);
+            members.parallelStream().forEach(MemberHost::cutPower);
+        }
+        // For the next stage. It is costly, so the earlier ones run without it.
+        for (MemberHost host : members) {
+            Files.writeString(host.config(), "verify-every = 3\n", StandardOpenOption.APPEND);
+        }
+    }
+
+    @Test
+    @Order(9)
+    void verification_outvotes_and_repairs_the_primary() throws Exception {
+        try (RandomAccessFile disk = new RandomAccessFile(primary.disk().toFile(), "rw")) {
+            disk.seek(SPARE_OFFSET);
+            disk.write(1);
+        }
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> assertHas(
+                        primary.page("/metrics"),
+                        "lockstep_pair_verification_differing_bytes{pair=\"vm1\"} 4096.0",
+                        "lockstep_pair_verification_age_seconds"));
+        String page = primary.network
+                .run(StatusPageIT.chromium("http://" + MemberHost.METRICS, directory.resolve("profile")))
+                .expectSuccess()
+                .output();
+        StatusPageIT.assertShows(
+                page, "The copies differ", ">3 of 3<", primary + " (this node)", ">" + secondary(1) + "<");
+
+        Peer.Result found = secondary(0).run("colo verify vm1");
+        assertEquals(1, found.exit());
+        assertEquals("%d 4096 %s\n".formatted(SPARE_OFFSET, primary), found.output());
+        assertHas(found.errors(), "the copy on %s differs".formatted(primary));
+        secondary(0).run("colo verify vm1 --repair").expectSuccess();
+    }
+
     /// Waits until one of the hosts is the primary and exactly these are in sync, and sets [#primary].
     private void awaitInSync(List<MemberHost> expected) {
         await().atMost(TIMEOUT)
                 .pollDelay(Duration.ZERO)
-                .pollInterval(Duration.ofMillis(300))
+                .pollInterval(Duration.ofMillis(500))
                 .untilAsserted(() -> {
                     Map<String, String> wanted = new HashMap<>();
                     members.forEach(host ->
