@@ -52,7 +52,7 @@ function render(status) {
   show('jobs', jobsCard(samples));
   show('graph', graphCard(status.graph, drivers));
   // The monitor of a cluster host has no events: those of a volume are on that volume's monitor.
-  show('events', !status.cluster && eventsCard(status.events));
+  show('events', (!status.cluster || status.events.length > 0) && eventsCard(status.events));
 }
 
 async function refresh() {
