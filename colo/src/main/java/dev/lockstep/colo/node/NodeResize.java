@@ -46,11 +46,22 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 || node.state() == State.RUNNING
                 || (node.state() == State.DEGRADED && peerHasGrown(disk, bytes))) {
             actor.order(new Order.Resize(disk, bytes, zeroed));
+            awaitMembers(actor);
         } else {
             throw new QmpException("a resize needs a running pair, and this node is "
                     + node.state().label());
         }
         return nodes.part(disk).edge().size();
+    }
+
+    /// Waits until every promotable member has joined again, and has thereby grown.
+    private void awaitMembers(Actor actor) throws QmpException {
+        if (actor.node().hasMembers()
+                && !actor.await(
+                        node -> node.role() == Role.PRIMARY && !node.holdsWrites(), options.ioTimeout.toNanos())) {
+            throw new QmpException(
+                    "the primary's disk has grown, but too few members have followed; see `lockstep colo status`");
+        }
     }
 
     private boolean peerHasGrown(String disk, long bytes) throws InterruptedException {
