@@ -54,6 +54,11 @@ record Host(Hosts hosts, String name) {
         };
     }
 
+    /// Connects the host to the network, or disconnects it.
+    void setConnected(boolean connected) {
+        hosts.rig("link", name, connected ? "up" : "down").expectSuccess();
+    }
+
     void cutPower() {
         hosts.rig("off", name).expectSuccess();
     }

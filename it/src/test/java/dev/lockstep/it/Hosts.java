@@ -5,11 +5,51 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.jspecify.annotations.Nullable;
 
 /// Fresh Debian 13 hosts without Java, each under its own systemd: `it/rigs/hosts`.
 record Hosts(Path directory) implements AutoCloseable {
     /// Allows for the first installation of the root file system.
     private static final Duration LIMIT = Duration.ofMinutes(8);
+
+    /// The directory of hosts that outlive the tests, for which `dist/` is used as it is; null if there is none.
+    private static final @Nullable String KEPT = System.getProperty("lockstep.hosts");
+
+    private static final AtomicBoolean PACKAGED = new AtomicBoolean(KEPT != null);
+
+    /// Boots hosts that have the package in `dist/` and a [CounterGuest] as `guest.qcow2`, both in root's home. The
+    /// first call builds the package.
+    static Hosts withPackage(Path temporary, String... names) {
+        Hosts hosts = new Hosts(KEPT == null ? temporary : Path.of(KEPT));
+        if (!PACKAGED.get()) {
+            hosts.build("rm -f dist/lockstep_*.deb; " + Guide.read("install").get("./package"));
+            PACKAGED.set(true);
+        }
+        try {
+            hosts.up(names);
+            hosts.build("""
+                mkdir -p "$share/dist"; cp dist/lockstep_*.deb "$share/dist"
+                gcc -c -o "$share/guest.o" it/rigs/counting-guest.s
+                objcopy -O binary -j .text "$share/guest.o" "$share/guest.raw"
+                truncate -s 1M "$share/guest.raw"
+                qemu-img convert -f raw -O qcow2 "$share/guest.raw" "$share/guest.qcow2"
+                chmod 755 "$share\"""");
+            List.of(names).forEach(name -> hosts.get(name).run("ln -sf /share/dist /share/guest.qcow2 ."));
+            return hosts;
+        } catch (RuntimeException | AssertionError e) {
+            hosts.close();
+            throw e;
+        }
+    }
+
+    /// Runs commands in the checkout, with the hosts' shared directory in `$share`.
+    void build(String commands) {
+        ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(Lockstep.ROOT.toFile());
+        shell.environment().put("LOCKSTEP_NO_BUILD", "1");
+        shell.environment().put("share", share().toString());
+        Peer.run(shell, LIMIT).expectSuccess();
+    }
 
     /// Creates hosts at 10.0.0.11 and the following addresses, unless they exist, and waits until they have booted.
     void up(String... names) {
@@ -37,6 +77,8 @@ record Hosts(Path directory) implements AutoCloseable {
 
     @Override
     public void close() {
-        rig("down").expectSuccess();
+        if (KEPT == null) {
+            rig("down").expectSuccess();
+        }
     }
 }

@@ -4,11 +4,11 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static org.junit.jupiter.api.Assumptions.assumeFalse;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -19,32 +19,28 @@ import java.util.List;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.MethodOrderer;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.TestMethodOrder;
-import org.junit.jupiter.api.extension.AfterTestExecutionCallback;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
-import org.opentest4j.TestAbortedException;
 
 /// Installs the package on three [Hosts], and carries out `docs/install.md` and `docs/ha-vm.md` under systemd and
-/// libvirt. The guest is `it/rigs/counting-guest.s`, whose counters reveal a lost write and a second instance.
+/// libvirt. The guest is a [CounterGuest].
 ///
-/// The tests are stages that build on each other. From the fifth on, each begins and ends with the guest on `alpha`.
+/// The tests are [Stages]. From the fifth on, each begins and ends with the guest on `alpha`.
 /// With `-Dlockstep.hosts=DIR` the hosts stay up and `dist/` is used as it is, so that stages can be run one at a time.
 @NeedsRoot
 @Isolated("a failover that the load of other tests causes would fence a host")
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 class SystemIT {
-    private static final @Nullable String KEPT_HOSTS = System.getProperty("lockstep.hosts");
+
     private static final String PREVIOUS_RELEASE = "6276c36c";
     private static final Guide INSTALL = Guide.read("install");
     private static final Guide HA_VM = Guide.read("ha-vm");
@@ -62,16 +58,6 @@ class SystemIT {
           *) [ -e "/share/$host.on" ] && echo 'Chassis Power is on' || echo 'Chassis Power is off' ;;
         esac""";
 
-    private static final String DOMAIN = """
-        <domain type='qemu'>
-          <name>vm1</name>
-          <uuid>6f1d3b0a-52c4-4e0b-9a57-0c1d2e3f4a5b</uuid>
-          <memory unit='MiB'>16</memory>
-          <os><type arch='x86_64' machine='pc'>hvm</type></os>
-          <features><acpi/></features>
-          <devices>DISK<controller type='usb' model='none'/><memballoon model='none'/></devices>
-        </domain>""";
-
     @SuppressWarnings("NullAway.Init")
     private Hosts hosts;
 
@@ -81,40 +67,16 @@ class SystemIT {
     @SuppressWarnings("NullAway.Init")
     private Host bravo;
 
-    private boolean failed;
-
     @RegisterExtension
-    final AfterTestExecutionCallback journals = context -> {
-        if (context.getExecutionException()
-                .filter(e -> !(e instanceof TestAbortedException))
-                .isPresent()) {
-            failed = true;
-            onBoth(host -> System.out.println(
-                    host.attempt("journalctl -n 80 -u 'lockstep*' -u 'libvirt*'; lockstep colo status vm1")
-                            .output()));
-        }
-    };
-
-    /// The guest's counters.
-    private record Counters(int boots, int writes, int faults, int shutdowns) {}
+    final Stages stages = new Stages(() -> onBoth(host ->
+            System.out.println(host.attempt("journalctl -n 80 -u 'lockstep*' -u 'libvirt*'; lockstep colo status vm1")
+                    .output())));
 
     @BeforeAll
     void build_and_boot(@TempDir Path temporary) {
-        hosts = new Hosts(KEPT_HOSTS == null ? temporary : Path.of(KEPT_HOSTS));
+        hosts = Hosts.withPackage(temporary, "alpha", "bravo", "witness");
         alpha = hosts.get("alpha");
         bravo = hosts.get("bravo");
-        if (KEPT_HOSTS == null) {
-            build("rm -f dist/lockstep_*.deb; " + INSTALL.get("./package"));
-        }
-        hosts.up("alpha", "bravo", "witness");
-        build("""
-            mkdir -p "$share/dist"; cp dist/lockstep_*.deb "$share/dist"
-            gcc -c -o "$share/guest.o" it/rigs/counting-guest.s
-            objcopy -O binary -j .text "$share/guest.o" "$share/guest.raw"
-            truncate -s 1M "$share/guest.raw"
-            qemu-img convert -f raw -O qcow2 "$share/guest.raw" "$share/guest.qcow2"
-            chmod 755 "$share\"""");
-        all().forEach(host -> host.run("ln -sf /share/dist /share/guest.qcow2 ."));
         onBoth(host -> host.run("test -e .ssh/id_ed25519 || " + HA_VM.get("ssh-keygen")));
         onBoth(host -> peerOf(host)
                 .run("mkdir -p .ssh; echo '%s' >>.ssh/authorized_keys"
@@ -122,16 +84,9 @@ class SystemIT {
         onBoth(host -> host.run(forHost(host, HA_VM.get("ssh -o"))));
     }
 
-    @BeforeEach
-    void requireEarlierStages() {
-        assumeFalse(failed, "an earlier stage has failed");
-    }
-
     @AfterAll
     void removeHosts() {
-        if (KEPT_HOSTS == null) {
-            hosts.close();
-        }
+        hosts.close();
     }
 
     @Test
@@ -175,7 +130,7 @@ class SystemIT {
                         == 0,
                 "this checkout lacks the history; run git fetch --unshallow");
         // The release's program, unit and maintainer scripts, with the Java runtime that has just been built.
-        build("""
+        hosts.build("""
             release=$(dirname "$(it/rigs/released %s)")
             cd "$share"; rm -rf old; dpkg-deb -R dist/lockstep_*.deb old
             home=old/usr/lib/lockstep
@@ -243,7 +198,7 @@ class SystemIT {
         alpha.run(HA_VM.get("lockstep colo promote"));
         alpha.run(HA_VM.get("lockstep img convert"));
         for (Host host : List.of(alpha, bravo)) {
-            Files.writeString(host.file("root/vm1.xml"), DOMAIN.replace("DISK", HA_VM.get("<disk")));
+            Files.writeString(host.file("root/vm1.xml"), CounterGuest.domain(HA_VM.get("<disk")));
             host.run("virsh define vm1.xml");
             host.run(HA_VM.get("mkdir -p /etc/libvirt"));
             Files.writeString(host.file("usr/local/bin/ipmitool"), IPMITOOL + "\n");
@@ -288,6 +243,7 @@ class SystemIT {
     }
 
     @Test
+    @SoakOnly
     @Order(7)
     void a_guest_that_was_shut_down_is_not_started_by_a_handover() {
         int boots = counters(alpha).boots();
@@ -302,6 +258,7 @@ class SystemIT {
     }
 
     @Test
+    @SoakOnly
     @Order(8)
     void the_guest_outlives_a_reboot_of_the_other_host() {
         int boots = counters(alpha).boots();
@@ -310,18 +267,20 @@ class SystemIT {
     }
 
     @Test
+    @SoakOnly
     @Order(9)
     void a_reboot_of_its_host_shuts_the_guest_down_and_fences_nothing() {
-        Counters before = counters(alpha);
+        CounterGuest before = counters(alpha);
         alpha.reboot().run();
         awaitStatus(bravo, "primary running available on-promote succeeded");
         assertStartsAfterShutdown(before);
     }
 
     @Test
+    @SoakOnly
     @Order(10)
     void both_hosts_are_rebooted() {
-        Counters before = counters(alpha);
+        CounterGuest before = counters(alpha);
         List.of(alpha.reboot(), bravo.reboot()).forEach(Runnable::run);
         onBoth(host -> awaitStatus(host, "\\w+ running available.*"));
         assertStartsAfterShutdown(before);
@@ -410,7 +369,7 @@ class SystemIT {
     }
 
     /// Checks that the guest is off after a clean shutdown, and starts it on `alpha`.
-    private void assertStartsAfterShutdown(Counters before) {
+    private void assertStartsAfterShutdown(CounterGuest before) {
         onBoth(host -> assertEquals("shut off", host.run("virsh domstate vm1")));
         assertEquals(before.shutdowns() + 1, counters(alpha).shutdowns());
         alpha.run("virsh start vm1");
@@ -432,16 +391,13 @@ class SystemIT {
     private static void assertGuestRuns(Host host, int boots) {
         host.eventually("(( $(od -An -j516 -N4 -td4 /dev/vg0/vm1) > %d ))"
                 .formatted(counters(host).writes() + 1));
-        Counters now = counters(host);
+        CounterGuest now = counters(host);
         assertEquals(0, now.faults(), "failed requests, lost writes or writes of a second instance");
         assertEquals(boots, now.boots(), "boots of the guest");
     }
 
-    private static Counters counters(Host host) {
-        int[] words = List.of(host.run("od -An -j512 -N16 -td4 /dev/vg0/vm1").split(" +")).stream()
-                .mapToInt(Integer::parseInt)
-                .toArray();
-        return new Counters(words[0], words[1], words[2], words[3]);
+    private static CounterGuest counters(Host host) {
+        return CounterGuest.read(host, "/dev/vg0/vm1");
     }
 
     /// Waits until a node's role, state, arbiter and hook match a pattern. The status page is polled, because each
@@ -477,13 +433,5 @@ class SystemIT {
 
     private List<Host> all() {
         return List.of(alpha, bravo, hosts.get("witness"));
-    }
-
-    /// Runs commands in the checkout, with the hosts' shared directory in `$share`.
-    private void build(String commands) {
-        ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(Lockstep.ROOT.toFile());
-        shell.environment().put("LOCKSTEP_NO_BUILD", "1");
-        shell.environment().put("share", hosts.share().toString());
-        Peer.run(shell, Duration.ofMinutes(8)).expectSuccess();
     }
 }

@@ -1,0 +1,306 @@
+package dev.lockstep.it;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.SoakOnly;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.function.Consumer;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.MethodOrderer;
+import org.junit.jupiter.api.Order;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestInstance;
+import org.junit.jupiter.api.TestMethodOrder;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
+
+/// Carries out `docs/cluster.md` on three [Hosts] under systemd and libvirt, with a [CounterGuest].
+///
+/// The tests are [Stages]. From the second on, each begins and ends with a healthy cluster and a running guest.
+@NeedsRoot
+@Isolated("under the load of other tests, a host would count as lost")
+@TestInstance(TestInstance.Lifecycle.PER_CLASS)
+@TestMethodOrder(MethodOrderer.OrderAnnotation.class)
+class ClusterSystemIT {
+    private static final Guide GUIDE = Guide.read("cluster");
+    private static final String[] NAMES = {"alpha", "bravo", "charlie"};
+    private static final String REPLICA = "/var/lib/lockstep/pool/vm1@*/disk.raw";
+    private static final String RUNS_GUEST = "test -e /run/libvirt/qemu/vm1.pid";
+
+    @SuppressWarnings("NullAway.Init")
+    private Hosts hosts;
+
+    @RegisterExtension
+    final Stages stages = new Stages(() -> all().forEach(host -> System.out.println(
+            host.attempt("journalctl -n 80 -u 'lockstep*' -u 'libvirt*'; timeout 20 lockstep cluster status")
+                    .output())));
+
+    @BeforeAll
+    void boot(@TempDir Path temporary) {
+        hosts = Hosts.withPackage(temporary, NAMES);
+    }
+
+    @AfterAll
+    void removeHosts() {
+        hosts.close();
+    }
+
+    @Test
+    @Order(1)
+    void the_guide_leads_to_a_highly_available_guest() throws Exception {
+        String install =
+                Guide.read("install").get("apt-get install").lines().findFirst().orElseThrow();
+        concurrently(all(), host -> host.run(install + "\n" + GUIDE.get("apt-get install")));
+        Host alpha = hosts.get("alpha");
+        String join = alpha.run(GUIDE.get("lockstep cluster init"))
+                .lines()
+                .filter(line -> line.startsWith("  lockstep cluster join "))
+                .findFirst()
+                .orElseThrow();
+        othersThan(alpha).forEach(host -> host.run(join));
+        alpha.run(GUIDE.get("lockstep volume create"));
+        Files.writeString(alpha.file("root/vm1.xml"), CounterGuest.domain(GUIDE.get("<disk")));
+        alpha.run(GUIDE.get("virsh define"));
+        assertEquals("vm1: running on alpha", alpha.run(GUIDE.get("lockstep guest add")));
+        assertRunsOn(alpha, 1);
+
+        assertEquals("vm1: running on bravo", alpha.run(GUIDE.get("lockstep guest migrate")));
+        assertRunsOn(hosts.get("bravo"), 1);
+        assertTrue(alpha.run(GUIDE.get("lockstep guest list")).matches("(?s).*vm1 +running +bravo +vm1"));
+        // The later stages need not wait for the default.
+        hosts.get("bravo").run("lockstep guest add vm1 --restart-after 5");
+    }
+
+    @Test
+    @Order(2)
+    void the_guest_is_restarted_after_a_crash_and_stays_off_after_a_shutdown() {
+        Host host = guestHost();
+        int boots = counters(host).boots();
+        host.run("kill -KILL $(cat /run/libvirt/qemu/vm1.pid)");
+        assertRunsOn(host, boots + 1);
+
+        host.run(GUIDE.get("virsh shutdown") + " vm1");
+        host.eventually("lockstep guest list --json | grep '\"state\" *: *\"stopped\"'");
+        host.run("! " + RUNS_GUEST);
+        othersThan(host).getFirst().run(GUIDE.get("lockstep guest start"));
+        assertRunsOn(host, boots + 2);
+    }
+
+    @Test
+    @Order(3)
+    void a_dead_hosts_guest_is_restarted_and_its_replica_is_rebuilt() throws IOException {
+        Host dead = guestHost();
+        Host survivor = othersThan(dead).getFirst();
+        int boots = counters(dead).boots();
+        List<String> members = Json.parse(
+                        dead.run("lockstep volume create data 1M --replicas 2 --from guest.qcow2 --json"))
+                .path("members")
+                .findValuesAsText("host");
+        if (!members.contains(dead.name())) {
+            dead.run("lockstep volume move data %s %s".formatted(members.getFirst(), dead.name()));
+        }
+        dead.run(GUIDE.get("lockstep cluster set").replace("1800", "5"));
+
+        dead.cutPower();
+        Host heir = awaitRestart(dead, boots + 1);
+        othersThan(dead).forEach(host -> host.eventually("cmp /share/guest.raw " + REPLICA.replace("vm1", "data")));
+        survivor.eventually("lockstep volume status data --json | grep '\"health\" *: *\"healthy\"'");
+
+        survivor.run(GUIDE.get("lockstep cluster set"));
+        dead.powerOn();
+        awaitHealthy(survivor);
+        assertRunsOn(heir, boots + 1);
+    }
+
+    @Test
+    @Order(4)
+    void a_partitioned_instance_keeps_running_and_cannot_write() {
+        Host deposed = guestHost();
+        int boots = counters(deposed).boots();
+        // Without its helper, the host cannot destroy the instance, which therefore reaches the storage again.
+        deposed.run("systemctl stop lockstep-guest.socket");
+        deposed.setConnected(false);
+        Host heir = awaitRestart(deposed, boots + 1);
+        assertEquals("running", deposed.run("virsh domstate vm1"));
+
+        deposed.setConnected(true);
+        deposed.eventually("journalctl -u lockstep@cluster | grep 'a write was rejected'");
+        assertEquals("running", deposed.run("virsh domstate vm1"));
+        assertWrites(heir, boots + 1);
+
+        deposed.run("systemctl start lockstep-guest.socket");
+        deposed.eventually("! " + RUNS_GUEST);
+        awaitHealthy(heir);
+        assertRunsOn(heir, boots + 1);
+        heir.run(GUIDE.get("lockstep volume verify"));
+    }
+
+    @Test
+    @Order(5)
+    void the_guest_keeps_running_through_a_rolling_reboot() {
+        int boots = counters(guestHost()).boots();
+        for (Host host : all()) {
+            host.run(GUIDE.get("lockstep cluster drain").replace("alpha", host.name()) + "; ! " + RUNS_GUEST);
+            host.reboot().run();
+            host.run(GUIDE.get("lockstep cluster resume").replace("alpha", host.name()));
+            awaitHealthy(host);
+        }
+        assertRunsOn(guestHost(), boots);
+    }
+
+    @Test
+    @SoakOnly
+    @Order(6)
+    void the_guest_starts_after_all_hosts_were_shut_down() {
+        CounterGuest before = counters(guestHost());
+        all().stream().map(Host::reboot).toList().forEach(Runnable::run);
+        hosts.get("alpha").eventually(booted(before.boots() + 1));
+        assertRunsOn(guestHost(), before.boots() + 1);
+    }
+
+    @Test
+    @SoakOnly
+    @Order(7)
+    void the_guest_starts_after_a_reboot_of_its_host_and_after_a_power_failure() throws Exception {
+        Host host = guestHost();
+        CounterGuest before = counters(host);
+        host.reboot().run();
+        host.eventually(booted(before.boots() + 1));
+        assertEquals(before.shutdowns() + 1, counters(host).shutdowns());
+        awaitHealthy(host);
+
+        all().forEach(Host::cutPower);
+        concurrently(all(), Host::powerOn);
+        host.eventually(booted(before.boots() + 2));
+        assertRunsOn(guestHost(), before.boots() + 2);
+    }
+
+    @Test
+    @Order(8)
+    void bad_requests_are_rejected() throws IOException {
+        Host host = guestHost();
+        String volume = GUIDE.get("<disk");
+        String file = "<disk type='file'><source file='/share/guest.raw'/><target dev='vdb'/></disk>";
+        assertRejected(host, "add missing", "failed to get domain 'missing'");
+        assertRejected(host, "start missing", "there is no such guest");
+        assertRejected(host, "migrate vm1 delta", "there is no host 'delta'");
+        for (Map.Entry<String, String> disks : Map.of(
+                        volume + file,
+                        "its writable disk vdb is not a volume",
+                        volume.replace("'vm1'", "'none'"),
+                        "there is no volume 'none'",
+                        volume,
+                        "the guest 'vm1' uses the volume vm1")
+                .entrySet()) {
+            String domain = CounterGuest.domain(disks.getKey())
+                    .replace(">vm1<", ">a &lt;b&amp;$(c)<")
+                    .replace("6f1d", "0000");
+            Files.writeString(host.file("root/other.xml"), domain);
+            host.run("virsh define other.xml");
+            assertRejected(host, "add 'a <b&$(c)'", disks.getValue());
+        }
+        assertEquals(1, Json.parse(host.run("lockstep guest list --json")).size());
+    }
+
+    private static void assertRejected(Host host, String arguments, String cause) {
+        Peer.Result result = host.attempt("lockstep guest " + arguments);
+        assertEquals(1, result.exit());
+        assertTrue(result.errors().contains(cause), result.errors());
+    }
+
+    @Test
+    @Order(9)
+    void a_removed_guest_releases_its_volume() {
+        Host host = guestHost();
+        Host other = othersThan(host).getFirst();
+        String write = "lockstep io -f raw -c 'write 64k 4k' '%s'".formatted(GUIDE.get("nbd+unix"));
+        assertEquals("vm1: stopped", other.run(GUIDE.get("lockstep guest stop")));
+        other.run("{ %s 2>&1 || :; } | grep -i 'not permitted\\|fenced'".formatted(write));
+        assertNotEquals(0, other.attempt(GUIDE.get("lockstep volume delete")).exit());
+        assertEquals("vm1: removed", other.run(GUIDE.get("lockstep guest remove")));
+        other.run(write);
+    }
+
+    /// Waits until the guest runs on another host, and returns that host.
+    private Host awaitRestart(Host lost, int boots) {
+        othersThan(lost).getFirst().eventually(booted(boots));
+        Host heir = othersThan(lost).stream()
+                .filter(ClusterSystemIT::runsGuest)
+                .findFirst()
+                .orElseThrow();
+        assertWrites(heir, boots);
+        return heir;
+    }
+
+    private static void awaitHealthy(Host host) {
+        host.run(GUIDE.get("lockstep cluster status --wait"));
+    }
+
+    /// Checks that the guest runs on this host and on no other.
+    private void assertRunsOn(Host host, int boots) {
+        host.eventually(booted(boots));
+        assertWrites(host, boots);
+        assertEquals(host, guestHost());
+    }
+
+    /// Waits until the guest's writes reach a host's replica, and checks its counters.
+    private static void assertWrites(Host host, int boots) {
+        host.eventually("(( $(od -An -j516 -N4 -td4 %s) > %d ))"
+                .formatted(REPLICA, counters(host).writes() + 1));
+        CounterGuest now = counters(host);
+        assertEquals(0, now.faults(), "failed requests, lost writes or writes of a second instance");
+        assertEquals(boots, now.boots(), "boots of the guest");
+    }
+
+    private static String booted(int boots) {
+        return "(( $(od -An -j512 -N4 -td4 %s) >= %d ))".formatted(REPLICA, boots);
+    }
+
+    private static CounterGuest counters(Host host) {
+        return CounterGuest.read(host, REPLICA);
+    }
+
+    private Host guestHost() {
+        List<Host> running = all().stream().filter(ClusterSystemIT::runsGuest).toList();
+        assertEquals(1, running.size(), () -> "the guest runs on " + running);
+        return running.getFirst();
+    }
+
+    private static boolean runsGuest(Host host) {
+        return host.attempt(RUNS_GUEST).exit() == 0;
+    }
+
+    private static void concurrently(List<Host> some, Consumer<Host> action)
+            throws InterruptedException, ExecutionException {
+        try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (Future<?> done : some.stream()
+                    .map(host -> threads.submit(() -> action.accept(host)))
+                    .toList()) {
+                done.get();
+            }
+        }
+    }
+
+    private List<Host> othersThan(Host host) {
+        return all().stream().filter(other -> !other.equals(host)).toList();
+    }
+
+    private List<Host> all() {
+        return Stream.of(NAMES).map(hosts::get).toList();
+    }
+}
