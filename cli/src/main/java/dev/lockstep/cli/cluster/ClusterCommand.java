@@ -1,7 +1,5 @@
 package dev.lockstep.cli.cluster;
 
-import static org.awaitility.Awaitility.await;
-
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
