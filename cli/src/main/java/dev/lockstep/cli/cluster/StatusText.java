@@ -31,7 +31,8 @@ public final class StatusText {
                 .filter(volume -> volume.health() == VolumeStatus.Health.HEALTHY)
                 .count();
         List<String> parts = new ArrayList<>();
-        parts.add("%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s"
+        // A catalog that has been read lists at least the host that answers.
+        parts.add(cluster.hosts().isEmpty() ? "The cluster's state is unknown until a majority of etcd is available." : "%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s"
                 .formatted(
                         cluster.hosts().stream()
                                 .filter(ClusterStatus.HostStatus::online)

@@ -204,7 +204,8 @@ public final class VolumeCommand implements Callable<Integer> {
         @Parameters(
                 index = "1..2",
                 arity = "2",
-                paramLabel = "HOST:IMAGE",
+                paramLabel = "HOST:IMAGE HOST:IMAGE",
+                hideParamSyntax = true,
                 description = "A host of the pair, and the absolute path of its disk.")
         private List<String> disks = new ArrayList<>();
 

@@ -86,7 +86,7 @@ public final class DirectoryPool implements Pool {
             owner = Files.readString(marker()).strip();
         } catch (IOException e) {
             throw new IOException(
-                    "the pool %s is missing (%s: %s); mount it, or run `lockstep cluster join` again for a new disk"
+                    "the pool %s is missing (its file '%s': %s); mount its disk, or repeat this host's `cluster init` or `cluster join` for a new one"
                             .formatted(directory, marker().getFileName(), FileErrors.reason(e)),
                     e);
         }

@@ -19,7 +19,7 @@ public enum ProtectionState {
     /// There are recovery points, but the agent is disconnected or silent.
     BEHIND(
             "is not being replicated, but its existing recovery points can be restored",
-            "check the agent and the network. If the source host is lost, run: lockstep hub recover %s"),
+            "check the agent and the network. If the source host is lost, run: lockstep hub failover %s"),
     /// The hub has no free space.
     PAUSED(
             "is not being replicated because the hub's disk is full",
