@@ -32,15 +32,18 @@ public final class StatusText {
                 .count();
         List<String> parts = new ArrayList<>();
         // A catalog that has been read lists at least the host that answers.
-        parts.add(cluster.hosts().isEmpty() ? "The cluster's state is unknown until a majority of etcd is available." : "%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s"
-                .formatted(
-                        cluster.hosts().stream()
-                                .filter(ClusterStatus.HostStatus::online)
-                                .count(),
-                        cluster.hosts().size(),
-                        healthy,
-                        cluster.volumes().size(),
-                        cluster.replaceAfterSeconds()));
+        parts.add(
+                cluster.hosts().isEmpty()
+                        ? "The cluster's state is unknown until a majority of etcd is available."
+                        : "%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s"
+                                .formatted(
+                                        cluster.hosts().stream()
+                                                .filter(ClusterStatus.HostStatus::online)
+                                                .count(),
+                                        cluster.hosts().size(),
+                                        healthy,
+                                        cluster.volumes().size(),
+                                        cluster.replaceAfterSeconds()));
         parts.add(table(
                 cluster.hosts(),
                 host -> Json.object()

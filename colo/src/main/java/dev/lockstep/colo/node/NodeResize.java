@@ -5,7 +5,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.PairNodes;
-import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -23,7 +22,7 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
     static final String FIXED_SIZE = "only nodes started with `lockstep colo node` can be resized while they run;"
             + " stop both nodes, and run `lockstep img resize` on each";
 
-    /// Grows a disk as [Side#grow] describes.
+    /// Grows a disk as `Side.grow` describes.
     ///
     /// @param awaitRunningPair gives a primary the time to join its peer
     long grow(String disk, long bytes, Runnable awaitRunningPair) throws IOException, InterruptedException {
