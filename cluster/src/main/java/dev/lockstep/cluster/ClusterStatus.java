@@ -5,7 +5,7 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// The status of a cluster, as one host sees it. [RecordJson#tree] gives its JSON form.
+/// The status of a cluster, as one host sees it. `RecordJson.tree` gives its JSON form.
 ///
 /// @param host the host that reports
 /// @param fault why nothing can be changed, such as an outage of etcd; null if there is no such fault

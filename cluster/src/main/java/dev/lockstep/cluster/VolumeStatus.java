@@ -4,7 +4,7 @@ import java.util.List;
 import java.util.Locale;
 import org.jspecify.annotations.Nullable;
 
-/// The status of a volume. [RecordJson#tree] gives its JSON form.
+/// The status of a volume. `RecordJson.tree` gives its JSON form.
 ///
 /// @param replicas the requested number of replicas
 /// @param inSync how many replicas are online and in sync

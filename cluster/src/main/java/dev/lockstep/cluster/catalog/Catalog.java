@@ -38,7 +38,7 @@ public final class Catalog {
 
     private Catalog() {}
 
-    /// Returns the catalog with these keys, as [#entries] returned them.
+    /// Returns the catalog with these keys, as `entries` returned them.
     public static Catalog of(Map<String, String> entries) {
         CatalogEdit edit = new CatalogEdit();
         entries.forEach(edit::put);

@@ -18,7 +18,7 @@ import java.util.Set;
 /// Computes the next edit of the catalog: it replaces replicas that are gone, and follows the requested numbers.
 ///
 /// Volumes with the fewest copies come first. A volume has one new replica at a time, and a host sends or receives at
-/// most [ClusterSettings#rebuildsPerHost]. A host that is gone stays in a volume until a replacement is found.
+/// most `rebuildsPerHost`. A host that is gone stays in a volume until a replacement is found.
 ///
 /// @hidden
 public final class Planner {
