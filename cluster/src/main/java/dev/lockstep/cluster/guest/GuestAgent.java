@@ -52,7 +52,7 @@ final class GuestAgent implements AutoCloseable {
         }
     }
 
-    /// Decides anew from the newest catalog and from libvirt, and acts. Returns whether the next step may
+    /// Decides again from the newest catalog and from libvirt, and acts. Returns whether the next step may
     /// follow at once.
     ///
     /// @param vacant how long this host has observed the vacancy of `read` with the hosts `seen`

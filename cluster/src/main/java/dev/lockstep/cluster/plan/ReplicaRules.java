@@ -64,7 +64,7 @@ public final class ReplicaRules {
                 .or(() -> addition(view, volume, node.membership()));
     }
 
-    /// Members elect a primary only while enough of them are running to accept writes. If too many are gone for good,
+    /// Members elect a primary only while enough of them are running to accept writes. If too many stay lost,
     /// a survivor must take the role, because only a primary can rebuild the others.
     private static boolean isHeir(ClusterView view, Set<String> lost, String self, Membership membership) {
         Predicate<String> gone = host -> lost.contains(host) || view.isRemoved(host);
