@@ -41,6 +41,10 @@
     <awaitility.version>4.3.0</awaitility.version>
     <!-- These checks double the compile time. The launcher and the default test tier omit them. -->
     <compiler.checks>-Xplugin:ErrorProne -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:ERROR -Xep:RequireExplicitNullMarking:ERROR -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
+    <compiler.fork>true</compiler.fork>
+    <toolchain.useJdk>Never</toolchain.useJdk>
+    <!-- The program that runs the build's own Java sources. The toolchain supplies its directory. -->
+    <lockstep.java>java</lockstep.java>
     <errorprone.version>2.50.0</errorprone.version>
     <nullaway.version>0.13.8</nullaway.version>
     <archunit.version>1.5.1</archunit.version>
@@ -293,7 +297,7 @@
           <artifactId>maven-compiler-plugin</artifactId>
           <version>3.14.0</version>
           <configuration>
-            <fork>true</fork>
+            <fork>${compiler.fork}</fork>
             <showWarnings>true</showWarnings>
             <compilerArgs>
               <arg>-XDcompilePolicy=simple</arg>
@@ -359,8 +363,8 @@
             </goals>
             <configuration>
               <version>[25,)</version>
-              <!-- Also where Maven itself runs on such a JDK: without a toolchain the programs that the build starts would be the PATH's java. -->
-              <useJdk>Never</useJdk>
+              <!-- By default also where Maven itself runs on such a JDK: without a toolchain the programs that the build starts would be the PATH's java. -->
+              <useJdk>${toolchain.useJdk}</useJdk>
             </configuration>
           </execution>
         </executions>
@@ -368,6 +372,22 @@
     </plugins>
   </build>
   <profiles>
+    <profile>
+      <!-- Without Error Prone, javac needs no JVM options. It then runs in Maven's JVM and warms up only once. A toolchain would force a fork. -->
+      <id>unchecked</id>
+      <activation>
+        <jdk>[25,)</jdk>
+        <property>
+          <name>compiler.checks</name>
+          <value>-proc:none</value>
+        </property>
+      </activation>
+      <properties>
+        <compiler.fork>false</compiler.fork>
+        <toolchain.useJdk>IfMatch</toolchain.useJdk>
+        <lockstep.java>${java.home}/bin/java</lockstep.java>
+      </properties>
+    </profile>
     <profile>
       <!-- A test that is selected by name runs whatever its tier. -->
       <id>named-test</id>

@@ -73,7 +73,7 @@
               <goal>exec</goal>
             </goals>
             <configuration>
-              <executable>java</executable>
+              <executable>${lockstep.java}</executable>
               <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/CacheableJars.java" "${project.build.directory}/lib"</commandlineArgs>
             </configuration>
           </execution>
@@ -84,7 +84,7 @@
               <goal>exec</goal>
             </goals>
             <configuration>
-              <executable>java</executable>
+              <executable>${lockstep.java}</executable>
               <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/StartCaches.java" "${project.build.directory}/start" "@${project.basedir}/src/build/java.options" -Djava.library.path="${project.build.directory}/native/META-INF/native" -cp "${project.build.directory}/lockstep.jar:${project.build.directory}/lib/*"</commandlineArgs>
               <outputFile>${project.build.directory}/start/caches.log</outputFile>
               <successCodes>
