@@ -88,7 +88,9 @@ class ImgChangeIT {
     void amend_changes_what_qemu_img_amend_changes() throws IOException {
         qemuImg("create -q -f qcow2 base.qcow2 2M");
         write("base.qcow2", "write -P 7 0 2M");
-        both("create -q -f qcow2 -b base.qcow2 -F qcow2 IMAGE");
+        // To change the refcount width, QEMU visits every refcount that its table could hold. With one bit and clusters
+        // of 64 KiB, that takes most of a minute.
+        both("create -q -f qcow2 -o cluster_size=8k -b base.qcow2 -F qcow2 IMAGE");
         for (String name : List.of("ours.qcow2", "theirs.qcow2")) {
             write(name, "write -P 1 100k 300k", "write -z 500k 200k", "write -z -u 1M 64k");
         }
