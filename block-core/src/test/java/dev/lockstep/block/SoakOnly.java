@@ -7,7 +7,8 @@ import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 import org.junit.jupiter.api.Tag;
 
-/// Marks a test that takes minutes, for example because it builds a release. It runs in `./verify --soak`.
+/// Marks a test that takes minutes, for example because it builds a release, or a long variant of another test. It
+/// runs in `./verify --soak`.
 @Tag("soak")
 @Inherited
 @Retention(RetentionPolicy.RUNTIME)

@@ -73,6 +73,7 @@ class CephIT extends StoredDisks {
     }
 
     /// Ceph encrypts it, and QEMU's tools read it with the same options.
+    @SoakOnly
     @Test
     void an_image_that_the_cluster_encrypts_is_unlocked() throws IOException {
         String password =
@@ -118,6 +119,7 @@ class CephIT extends StoredDisks {
         ours("img", "info", name("once"));
     }
 
+    @SoakOnly
     @Test
     @Order(Integer.MAX_VALUE)
     void writes_survive_the_loss_of_one_osd_and_time_out_after_the_loss_of_all() throws IOException {

@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakOnly;
 import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;
@@ -10,6 +11,7 @@ import org.junit.jupiter.api.Test;
 /// Runs `lockstep demo cluster`.
 @NeedsPeers
 class ClusterDemoIT {
+    @SoakOnly
     @Test
     void the_demo_rebuilds_the_replicas_of_a_killed_host() {
         ProcessBuilder demo =

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
+import dev.lockstep.block.SoakOnly;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
@@ -255,6 +256,7 @@ class ColoCommandLineIT {
         pair.startPrimary();
     }
 
+    @SoakOnly
     @Test
     void under_stop_a_write_waits_for_a_new_secondary() throws Exception {
         Lockstep secondary = pair.startSecondary();

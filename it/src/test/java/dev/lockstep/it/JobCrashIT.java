@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -31,7 +32,8 @@ class JobCrashIT {
     private Path directory;
 
     @ParameterizedTest
-    @ValueSource(strings = {"block-stream", "block-commit", "drive-mirror", "drive-backup"})
+    @ValueSource(strings = {"block-commit", "drive-mirror"})
+    @SoakSource({"block-stream", "drive-backup"})
     void a_chain_survives_a_kill_at_any_time(String command) throws Exception {
         String more = switch (command) {
             case "block-stream" -> "";

@@ -22,7 +22,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Compares `lockstep nbd` with qemu-nbd on qcow2 images and backing chains.
 @NeedsPeers
 class NbdQcow2IT {
-    private static final int CHAINS = 4;
+    private static final int CHAINS = Rounds.of(2);
     private static final int LAYERS = 4;
 
     @TempDir

@@ -9,6 +9,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.it.DriveHost.Setup;
 import dev.lockstep.it.FlushingGuest.Connection;
 import java.io.IOException;
@@ -100,6 +101,7 @@ class PairDrivesIT {
         run(EXT4, List.of(DriveFault.CUT_DURING_MARK, DriveFault.FAIL_LONE_PRIMARY));
     }
 
+    @SoakOnly
     @Test
     void qcow2_images_on_xfs_survive_faults() throws Exception {
         run(XFS, List.of(DriveFault.CUT_PRIMARY, DriveFault.HANG_PRIMARY));

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -69,6 +70,7 @@ class PairRestartIT {
     }
 
     /// One node is killed at a random point of the resize, and the command is then repeated.
+    @SoakOnly
     @Test
     void a_disk_grows_on_both_nodes_while_a_guest_writes_and_a_node_is_killed() throws Exception {
         buffers = directory.resolve("SIDE.buffers") + " --durable";

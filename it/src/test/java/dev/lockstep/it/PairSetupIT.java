@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cli.demo.CountingGuest;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -76,6 +77,7 @@ class PairSetupIT {
         }
     }
 
+    @SoakOnly
     @Test
     void the_files_for_a_vm_run_a_protected_guest() throws Exception {
         CountingGuest.writeDisk(directory.resolve("a.raw"));

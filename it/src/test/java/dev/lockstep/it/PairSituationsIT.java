@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -213,6 +214,7 @@ class PairSituationsIT {
         }
     }
 
+    @SoakOnly
     @Test
     void a_primary_with_the_stop_policy_waits_for_its_peer_to_return() throws IOException {
         restartBoth("--on-peer-loss stop");

@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -10,6 +11,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Random;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.Test;
@@ -65,7 +67,7 @@ abstract class StoredDisks {
     @Test
     void lockstep_and_qemu_both_create_copy_and_check_images() throws IOException {
         String disk = localDisk();
-        for (String format : new String[] {"raw", "qcow2"}) {
+        for (String format : Rounds.sample(List.of("qcow2", "raw"), 2)) {
             String image = name("disk." + format);
             ours("img", "convert", "-f", "raw", "-O", format, disk, image);
             ours("img", "compare", "-f", "raw", "-F", format, disk, image);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakOnly;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
@@ -27,6 +28,7 @@ class TlsPairIT {
         replicates("--tls-certificates", pki.toString());
     }
 
+    @SoakOnly
     @Test
     void a_pair_with_pre_shared_keys_replicates_and_fails_over() throws Exception {
         Path keys = Files.writeString(directory.resolve("keys.psk"), "qemu:00112233445566778899\n");

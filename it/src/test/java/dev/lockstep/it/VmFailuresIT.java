@@ -119,6 +119,7 @@ class VmFailuresIT {
         }
     }
 
+    @SoakOnly
     @Test
     void the_guest_survives_the_loss_of_the_secondary() throws Exception {
         long pid = a.qemu().pid();

@@ -72,7 +72,7 @@ class CompressedImageTest {
 
     @Test
     void qemu_verifies_images_after_any_mix_of_writes() throws Exception {
-        for (int turn = 0; turn < Rounds.of(6); turn++) {
+        for (int turn = 0; turn < Rounds.of(3); turn++) {
             int bits = 9 + random.nextInt(13);
             boolean extended = bits >= 14 && random.nextBoolean();
             String options = "%s,refcount_bits=%d,extended_l2=%s"

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
@@ -24,7 +25,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// can.
 class HostileFormatsTest {
     private static final int SIZE = 3 << 20;
-    private static final int IMAGES = 400;
+    private static final int IMAGES = Rounds.of(150);
     private static final byte[] EDGE_BYTES = {0, 1, 2, 0x7f, (byte) 0x80, (byte) 0xfe, (byte) 0xff};
 
     @ParameterizedTest

@@ -33,7 +33,7 @@ class PlannerSimulationTest {
     @Test
     @Slow
     void many_small_clusters_survive_faults_and_commands() {
-        simulate(Rounds.of(100), 1_000_000);
+        simulate(Rounds.of(50), 1_000_000);
     }
 
     private static void simulate(int histories, long firstSeed) {

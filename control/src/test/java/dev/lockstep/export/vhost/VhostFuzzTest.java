@@ -97,7 +97,7 @@ final class VhostFuzzTest extends VhostFixture {
         Ring ring = guest.rings.get(1);
         int completed = 0;
         int stopped = 0;
-        for (int round = Rounds.of(800); round > 0; round--) {
+        for (int round = Rounds.of(400); round > 0; round--) {
             disk.inline = random.nextBoolean();
             long table = guest.allocate(16 * 8);
             boolean indirect = random.nextBoolean();

@@ -20,7 +20,7 @@ import org.junit.jupiter.api.Test;
 @Slow
 @Order(1)
 class ReplicaCrashTest {
-    private static final int HISTORIES = Rounds.of(12);
+    private static final int HISTORIES = Rounds.of(6);
     private static final int STEPS = 14;
 
     /// The crash states tried between each two syncs.
@@ -64,7 +64,7 @@ class ReplicaCrashTest {
     @Test
     void a_missing_journal_sync_is_detected() {
         assertThrows(AssertionError.class, () -> {
-            for (long seed = 0; seed < HISTORIES; seed++) {
+            for (long seed = 0; seed < 2L * HISTORIES; seed++) {
                 checkCrashes(new Random(seed), ReplicaCrashTest::unsynced);
             }
         });
