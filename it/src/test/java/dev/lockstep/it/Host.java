@@ -6,12 +6,21 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import org.awaitility.core.ConditionTimeoutException;
 
 /// One of several [Hosts].
 record Host(Hosts hosts, String name) {
     static final Duration TIMEOUT = Duration.ofMinutes(3);
 
     private static final String BOOT_ID = "cat /proc/sys/kernel/random/boot_id";
+
+    /// Prints what systemd is waiting for, and the end of the journal. Each part is tried, since a host may be shutting down.
+    private static final String DIAGNOSIS = """
+        set +e
+        timeout 10 systemctl is-system-running
+        timeout 10 systemctl list-jobs --no-legend | grep running | tr -s ' '
+        pgrep -a 'virsh|libvirt|qemu|java|etcd' | cut -c-80
+        journalctl -q -n 25 -o short --no-hostname | cut -c8-200""";
 
     /// Returns the path of one of the host's files or sockets as seen from outside.
     Path file(String path) throws IOException {
@@ -31,12 +40,23 @@ record Host(Hosts hosts, String name) {
 
     /// Repeats the commands until they succeed, and returns their output.
     String eventually(String commands) {
-        return await().atMost(TIMEOUT)
-                .pollDelay(Duration.ZERO)
-                .pollInterval(Duration.ofMillis(400))
-                .until(() -> attempt(commands), result -> result.exit() == 0)
-                .output()
-                .strip();
+        return eventually(commands, "");
+    }
+
+    /// A time-out has the context and the host's state in its message, on one line, which is what a build's summary shows.
+    private String eventually(String commands, String context) {
+        try {
+            return await().atMost(TIMEOUT)
+                    .pollDelay(Duration.ZERO)
+                    .pollInterval(Duration.ofMillis(400))
+                    .until(() -> attempt(commands), result -> result.exit() == 0)
+                    .output()
+                    .strip();
+        } catch (ConditionTimeoutException e) {
+            Peer.Result state = attempt(DIAGNOSIS);
+            String message = String.join("\n", context + name + " is " + state.output() + state.errors(), e.getMessage());
+            throw new AssertionError(message.replaceAll("\n+", " | "), e);
+        }
     }
 
     void awaitBoot() {
@@ -47,9 +67,9 @@ record Host(Hosts hosts, String name) {
     Runnable reboot() {
         String before = run(BOOT_ID);
         // The reboot may kill this command.
-        Peer.Result _ = attempt("systemctl reboot");
+        Peer.Result request = attempt("systemctl reboot");
         return () -> {
-            eventually("test $(%s) != %s".formatted(BOOT_ID, before));
+            eventually("test $(%s) != %s".formatted(BOOT_ID, before), "no reboot after " + request + "\n");
             awaitBoot();
         };
     }

@@ -93,6 +93,8 @@ class SystemIT {
     @Order(1)
     void a_server_is_installed_and_removed() {
         Host host = hosts.get("witness");
+        // A shutdown stops and continues every process, and the rig must still reap a command.
+        host.run("(until ps -o stat= $$ | grep -q T; do :; done; kill -CONT $$) & kill -STOP $$");
         host.run("! command -v java");
         host.run(INSTALL.get("apt-get install"));
         assertTrue(host.run(INSTALL.get("runuser")).endsWith("1073741824"));
