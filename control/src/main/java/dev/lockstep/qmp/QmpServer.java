@@ -456,7 +456,12 @@ public final class QmpServer implements AutoCloseable {
     private void serve(ByteChannel channel, long number, String description) {
         ServerConnection connection = new ServerConnection(this, channel, number, description);
         connections.add(connection);
-        connection.start();
+        if (closed) {
+            // The client was accepted during `close`, which may have missed it.
+            connection.disconnect();
+        } else {
+            connection.start();
+        }
     }
 
     /// Disconnects the oldest client that has not negotiated, so that idle connections cannot lock

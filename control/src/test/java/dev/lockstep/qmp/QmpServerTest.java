@@ -11,6 +11,7 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -65,6 +66,15 @@ class QmpServerTest {
     void stop() {
         slowMayEnd.countDown();
         server.close();
+    }
+
+    @Test
+    void a_client_that_arrives_during_the_close_is_disconnected() throws IOException {
+        try (SocketChannel late = SocketChannel.open(address.socketAddress())) {
+            server.close();
+            server.serve(late, "late client");
+            assertFalse(late.isOpen());
+        }
     }
 
     @Test

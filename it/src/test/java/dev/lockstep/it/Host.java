@@ -14,7 +14,8 @@ record Host(Hosts hosts, String name) {
 
     private static final String BOOT_ID = "cat /proc/sys/kernel/random/boot_id";
 
-    /// Prints what systemd is waiting for, and the end of the journal. Each part is tried, since a host may be shutting down.
+    /// Prints what systemd is waiting for, and the end of the journal. Each part is tried, since a host may be
+    /// shutting down.
     private static final String DIAGNOSIS = """
         set +e
         timeout 10 systemctl is-system-running
@@ -43,7 +44,8 @@ record Host(Hosts hosts, String name) {
         return eventually(commands, "");
     }
 
-    /// A time-out has the context and the host's state in its message, on one line, which is what a build's summary shows.
+    /// A time-out has the context and the host's state in its message, on one line, which is what a build's summary
+    /// shows.
     private String eventually(String commands, String context) {
         try {
             return await().atMost(TIMEOUT)
@@ -54,7 +56,8 @@ record Host(Hosts hosts, String name) {
                     .strip();
         } catch (ConditionTimeoutException e) {
             Peer.Result state = attempt(DIAGNOSIS);
-            String message = String.join("\n", context + name + " is " + state.output() + state.errors(), e.getMessage());
+            String message =
+                    String.join("\n", context + name + " is " + state.output() + state.errors(), e.getMessage());
             throw new AssertionError(message.replaceAll("\n+", " | "), e);
         }
     }
