@@ -39,7 +39,7 @@ class CatalogStoreIT {
     Path directory;
 
     private static CatalogStore open(ArbiterOptions etcd, String host) throws Exception {
-        CatalogStore store = new CatalogStore(etcd, host, Catalog.EMPTY);
+        CatalogStore store = new CatalogStore(etcd, host);
         assertTrue(
                 store.await(_ -> store.isConnected(), TIMEOUT),
                 () -> store.view().fault());
@@ -121,10 +121,12 @@ class CatalogStoreIT {
         Map<String, String> entries = new HashMap<>(Catalog.EMPTY.with(FIRST).entries(""));
         entries.put("head", "7 nonce");
         IntStream.range(0, 1100).forEach(index -> entries.put("guests/g" + index, "é" + index));
+        IntStream.range(0, 8).forEach(index -> entries.put("guests/a" + index, "x".repeat(300_000)));
         Catalog saved = Catalog.of(entries);
         try (Etcd etcd = new Etcd(directory);
                 CatalogStore newcomer = open(etcd.arbiterOptions(), "b");
-                CatalogStore store = new CatalogStore(etcd.arbiterOptions(), "a", saved)) {
+                CatalogStore store = open(etcd.arbiterOptions(), "a")) {
+            store.remember(saved);
             assertTrue(newcomer.create(new CatalogEdit().put(saved.settings()).put("guests/new", "")));
             assertRejected("etcd has lost data", () -> store.update(CatalogStoreIT::increment));
             assertEquals(saved, store.view().catalog());

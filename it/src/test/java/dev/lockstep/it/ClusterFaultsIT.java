@@ -8,6 +8,7 @@ import static dev.lockstep.it.TestCluster.write;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
@@ -15,11 +16,15 @@ import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
@@ -264,13 +269,115 @@ class ClusterFaultsIT {
             String _ = cluster.etcd.control("del lockstep/ --prefix");
             ClusterService _ = cluster.start("a");
             assertRejected("no response from b", () -> cluster.on("a").recover(false));
+            Path unmounted = Files.move(cluster.pool("b"), directory.resolve("unmounted"));
             ClusterService _ = cluster.start("b");
-            assertEquals(new ClusterClient.Recovery(true, 2, 2), cluster.on("a").recover(false));
+            assertRejected("no pool on", () -> cluster.on("a").recover(false));
+            Files.move(unmounted, cluster.pool("b"));
+            await().atMost(Duration.ofMinutes(1))
+                    .ignoreExceptions()
+                    .untilAsserted(() -> assertEquals(
+                            new ClusterClient.Recovery(true, 2, 2),
+                            cluster.on("a").recover(false)));
             cluster.awaitHealthy("b");
             try (RemoteDevice disk = cluster.open("a", "vm2")) {
                 assertWritten(disk, 1, 2);
             }
             assertEquals(Set.of("a", "b"), cluster.stored("vm1"));
+        }
+    }
+
+    @Test
+    void an_older_catalog_that_has_been_changed_deletes_nothing_and_is_merged() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a")) {
+            // Without capacity, b receives no replica.
+            cluster.join(cluster.configure("b", 1, "key", cluster.etcd.arbiterOptions()));
+            Path snapshot = directory.resolve("snapshot");
+            VolumeStatus _ =
+                    cluster.on("b").create("vm1", SIZE, 1, _ -> cluster.etcd.control("snapshot save " + snapshot));
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                write(disk, 1);
+            }
+            cluster.stop("b");
+            cluster.stop("a");
+            cluster.etcd.restore(snapshot);
+            Files.delete(cluster.pool("b").resolve("catalog.json"));
+            // For b, the import was interrupted. Its changes take the version past that of a.
+            ClusterService b = cluster.start("b");
+            assertTrue(b.store().await(view -> !view.catalog().tombstones().isEmpty(), Duration.ofMinutes(1)));
+            b.client().setReplaceAfter(Duration.ofHours(1));
+
+            ClusterService _ = cluster.start("a");
+
+            cluster.awaitAttention("a", "run `lockstep cluster recover`");
+            assertEquals(new ClusterClient.Recovery(true, 2, 1), b.client().recover(false));
+            cluster.awaitHealthy("b");
+            try (RemoteDevice disk = cluster.open("b", "vm1")) {
+                assertWritten(disk, 1);
+            }
+        }
+    }
+
+    @Test
+    void a_pool_that_hangs_at_the_start_keeps_its_catalog_and_a_new_pool_receives_one() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a")) {
+            VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                write(disk, 1);
+            }
+            cluster.stop("a");
+            String _ = cluster.etcd.control("del lockstep/ --prefix");
+            Path marker = cluster.pool("a").resolve("host");
+            Path aside = Files.move(marker, directory.resolve("host"));
+            Peer.run("mkfifo", marker.toString()).expectSuccess();
+            try (RandomAccessFile pipe = new RandomAccessFile(marker.toFile(), "rw")) {
+                ClusterService _ = assertTimeoutPreemptively(Duration.ofMinutes(1), () -> cluster.start("a"));
+                cluster.awaitAttention("a", "does not respond");
+                Files.move(aside, marker, StandardCopyOption.ATOMIC_MOVE);
+                pipe.write("a".getBytes(StandardCharsets.UTF_8));
+            }
+
+            cluster.awaitAttention("a", "run `lockstep cluster recover`");
+            assertEquals(new ClusterClient.Recovery(true, 1, 1), cluster.on("a").recover(false));
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                assertWritten(disk, 1);
+            }
+
+            Path catalog = cluster.pool("a").resolve("catalog.json");
+            Files.delete(catalog);
+            await().atMost(Duration.ofMinutes(1)).until(() -> Files.exists(catalog));
+        }
+    }
+
+    @Test
+    void a_volume_with_clients_on_a_host_without_etcd_is_not_deleted() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a");
+                Link link = new Link(cluster.etcd.port())) {
+            VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
+            ArbiterOptions through = ArbiterOptions.parse("etcd://127.0.0.1:" + link.port(), null, null, null);
+            cluster.join(cluster.configure("b", 0, "key", through));
+            try (RemoteDevice disk = cluster.open("b", "vm1")) {
+                link.cut();
+                cluster.endLease("b");
+                assertRejected("it has clients on b", () -> cluster.on("a").delete("vm1"));
+                write(disk, 1);
+            }
+        }
+    }
+
+    @Test
+    void a_size_that_the_pool_rejects_is_withdrawn() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory)) {
+            cluster.join(cluster.configure("a", Long.MAX_VALUE, "key", cluster.etcd.arbiterOptions()));
+            VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                write(disk, 1);
+                assertRejected(
+                        "the volume keeps its size", () -> cluster.on("a").resize("vm1", Long.MAX_VALUE & -512));
+                write(disk, 2);
+                assertWritten(disk, 1, 2);
+            }
+            cluster.awaitHealthy("a");
+            assertTrue(cluster.on("a").resize("vm1", 2 * SIZE).settled());
         }
     }
 }

@@ -106,6 +106,14 @@ final class TestCluster implements AutoCloseable {
         Objects.requireNonNull(services.remove(host)).close();
     }
 
+    /// Removes the presence of a host that cannot reach etcd, as the expiry of its lease would.
+    void endLease(String host) {
+        String _ = etcd.control("del lockstep/cluster/online/" + host);
+        services.forEach((other, service) -> await().atMost(TIMEOUT)
+                .until(() ->
+                        other.equals(host) || !service.store().view().online().containsKey(host)));
+    }
+
     HostConfig config(String host) {
         return Objects.requireNonNull(configs.get(host));
     }

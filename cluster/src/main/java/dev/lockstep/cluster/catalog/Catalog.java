@@ -11,6 +11,8 @@ import java.util.TreeMap;
 import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// An immutable snapshot of the cluster's intent: its settings, hosts and volumes, and the keys of other packages.
@@ -20,13 +22,16 @@ public final class Catalog {
     /// The catalog of an etcd without a cluster.
     public static final Catalog EMPTY = new Catalog();
 
-    /// Every transaction rewrites this key with `VERSION NONCE`, and is guarded by its previous value.
+    /// Every transaction rewrites this key, and is guarded by its previous value. It has the version and a nonce,
+    /// followed by the nonces of the preceding versions.
     static final String HEAD = "head";
 
     static final String SETTINGS = "settings";
     static final String HOSTS = "hosts/";
     public static final String VOLUMES = "volumes/";
     static final String TOMBSTONES = "deleted/";
+    private static final int NONCES_MAX = 100;
+    private static final int NONCE_DIGITS = 8;
     private static final Pattern HEAD_VALUE = Pattern.compile("([0-9]{1,18}) .*");
 
     private final SortedMap<String, String> entries = new TreeMap<>();
@@ -98,7 +103,76 @@ public final class Catalog {
 
     /// Returns a number that increases with each transaction; 0 if there is no cluster.
     public long version() {
-        return settings == null ? 0 : versionOf(entries.getOrDefault(HEAD, ""));
+        return settings == null ? 0 : versionOf(head());
+    }
+
+    /// Returns the value of [#HEAD]; empty if there is none.
+    String head() {
+        return entries.getOrDefault(HEAD, "");
+    }
+
+    /// Returns a new head for a transaction that turns this catalog into another version.
+    String nextHead(long version) {
+        Stream<String> earlier = version == version() + 1 ? nonces().stream() : Stream.empty();
+        return Stream.concat(Stream.of(Names.randomId().substring(0, NONCE_DIGITS)), earlier)
+                .limit(NONCES_MAX)
+                .collect(Collectors.joining(" ", version + " ", ""));
+    }
+
+    private List<String> nonces() {
+        return Stream.of(head().split(" ")).skip(1).toList();
+    }
+
+    /// Whether two catalogs are the result of the same transaction.
+    public boolean hasHeadOf(Catalog other) {
+        return head().equals(other.head());
+    }
+
+    /// Whether this catalog is another one, or results from it by changes. That does not hold for an older catalog,
+    /// even after up to 100 changes have taken it past the other's version.
+    public boolean follows(Catalog other) {
+        if (other.version() == 0) {
+            return true;
+        }
+        long ahead = version() - other.version();
+        List<String> nonces = nonces();
+        return clusterId().equals(other.clusterId())
+                && ahead >= 0
+                && (ahead >= nonces.size() || other.nonces().indexOf(nonces.get((int) ahead)) == 0);
+    }
+
+    /// Returns this catalog with what it lacks of another that it does not follow. It keeps its version.
+    public Catalog merge(Catalog other) {
+        if (follows(other)) {
+            return this;
+        }
+        CatalogEdit edit = new CatalogEdit();
+        other.entries.forEach((key, value) -> {
+            if (!entries.containsKey(key) && !key.startsWith(VOLUMES) && !key.startsWith(TOMBSTONES)) {
+                edit.put(key, value);
+            }
+        });
+        other.volumes.values().stream().filter(it -> it.origin() == null).forEach(it -> merge(it, edit));
+        return with(edit);
+    }
+
+    private void merge(VolumeRecord complete, CatalogEdit edit) {
+        VolumeRecord tombstone = tombstones.get(complete.id());
+        if (tombstone != null && tombstone.origin() == null) {
+            return;
+        }
+        // A tombstone with an origin takes the volume for an interrupted import.
+        edit.delete(TOMBSTONES + complete.id());
+        VolumeRecord own = volumes.getOrDefault(complete.name(), complete);
+        if (own.id().equals(complete.id())) {
+            // The data may be on the hosts of either, and surplus replicas are kept until they are not needed.
+            edit.put(
+                    own.origin() != null
+                            ? complete
+                            : own.withHosts(List.copyOf(complete.surplus()))
+                                    .withHosts(complete.hosts())
+                                    .withHosts(own.hosts()));
+        }
     }
 
     static long versionOf(String head) {

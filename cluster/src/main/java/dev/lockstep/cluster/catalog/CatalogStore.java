@@ -45,6 +45,9 @@ public final class CatalogStore implements AutoCloseable {
     /// A restored catalog skips this many versions, so that it supersedes that of a host which was not asked.
     private static final long RESTORE_VERSIONS = 1_000_000;
 
+    /// By default etcd rejects a request of more than 1.5 MiB, and a guest's definition can be large.
+    private static final int RESTORE_CHARS_MAX = 256 << 10;
+
     private static final String ROOT = "lockstep/";
     private static final String CATALOG = ROOT + "cluster/catalog/";
     static final String ONLINE = ROOT + "cluster/online/";
@@ -77,12 +80,10 @@ public final class CatalogStore implements AutoCloseable {
     private volatile @Nullable String outage = CONNECTING;
 
     /// Starts to follow etcd, without waiting for it.
-    ///
-    /// @param known the catalog that the host has saved, or [Catalog#EMPTY]
-    public CatalogStore(ArbiterOptions options, String host, Catalog known) throws IOException {
+    public CatalogStore(ArbiterOptions options, String host) throws IOException {
         this.host = host;
         etcd = new Etcd(options, REQUEST_TIMEOUT);
-        view = new ClusterView(known, Map.of(), Map.of(), CONNECTING);
+        view = new ClusterView(Catalog.EMPTY, Map.of(), Map.of(), CONNECTING);
         mirror = new EtcdMirror(etcd, ROOT, new Follower());
     }
 
@@ -122,41 +123,54 @@ public final class CatalogStore implements AutoCloseable {
         }
 
         private void publish(Catalog nextStored, @Nullable String nextOutage) {
-            Catalog known = view.catalog();
-            Catalog catalog = nextOutage == null && follows(nextStored, known) ? nextStored : known;
-            lock.lock();
-            try {
+            Map<String, Presence> leases = Map.copyOf(online);
+            Map<String, Membership> records = Map.copyOf(memberships);
+            changeView(() -> {
                 stored = nextStored;
                 outage = nextOutage;
-                view = new ClusterView(catalog, Map.copyOf(online), Map.copyOf(memberships), fault(catalog));
-                changed.signalAll();
-            } finally {
-                lock.unlock();
-            }
-            listeners.forEach(Runnable::run);
-        }
-
-        private @Nullable String fault(Catalog catalog) {
-            if (outage != null) {
-                return outage;
-            }
-            if (!stored.mayPrecede(catalog)) {
-                return "etcd holds another cluster (%s) than this host belongs to (%s); check its address"
-                        .formatted(stored.clusterId(), catalog.clusterId());
-            }
-            long newest =
-                    online.values().stream().mapToLong(Presence::newerCatalog).reduce(catalog.version(), Math::max);
-            if (newest > stored.version()) {
-                return "etcd has lost data (its catalog has version %d, and a host has %d); run `lockstep cluster recover`"
-                        .formatted(stored.version(), newest);
-            }
-            return newest == 0 ? "etcd holds no cluster; run `lockstep cluster init`" : null;
+                Catalog known = view.catalog();
+                Catalog catalog = nextOutage == null && nextStored.follows(known) ? nextStored : known;
+                view = new ClusterView(catalog, leases, records, fault(catalog, leases));
+            });
         }
     }
 
-    private static boolean follows(Catalog next, Catalog known) {
-        return known.version() == 0
-                || (next.clusterId().equals(known.clusterId()) && next.version() >= known.version());
+    /// Takes the catalog that the host has saved, unless the view has a later one.
+    public void remember(Catalog saved) {
+        if (saved.version() > 0) {
+            changeView(() -> {
+                ClusterView last = view;
+                if (!last.catalog().follows(saved)) {
+                    view = new ClusterView(saved, last.online(), last.memberships(), fault(saved, last.online()));
+                }
+            });
+        }
+    }
+
+    private void changeView(Runnable change) {
+        lock.lock();
+        try {
+            change.run();
+            changed.signalAll();
+        } finally {
+            lock.unlock();
+        }
+        listeners.forEach(Runnable::run);
+    }
+
+    private @Nullable String fault(Catalog catalog, Map<String, Presence> online) {
+        if (outage != null) {
+            return outage;
+        }
+        if (!stored.mayPrecede(catalog)) {
+            return "etcd holds another cluster (%s) than this host belongs to (%s); check its address"
+                    .formatted(stored.clusterId(), catalog.clusterId());
+        }
+        if (!stored.follows(catalog) || online.values().stream().anyMatch(it -> it.newerCatalog() > stored.version())) {
+            return "etcd has lost data (its catalog of version %d lacks changes that a host has seen); run `lockstep cluster recover`"
+                    .formatted(stored.version());
+        }
+        return stored.version() == 0 ? "etcd holds no cluster; run `lockstep cluster init`" : null;
     }
 
     private static Optional<Membership> membership(String text) {
@@ -231,7 +245,7 @@ public final class CatalogStore implements AutoCloseable {
         long version = Catalog.versionOf(head);
         boolean arrived = await(
                 _ -> outage == null
-                        && (head.isEmpty() ? head(stored).isEmpty() : Catalog.versionOf(head(stored)) >= version),
+                        && (head.isEmpty() ? stored.head().isEmpty() : Catalog.versionOf(stored.head()) >= version),
                 WATCH_TIMEOUT);
         if (!arrived) {
             throw new IOException(Objects.requireNonNullElse(outage, "etcd does not deliver its changes"));
@@ -274,32 +288,40 @@ public final class CatalogStore implements AutoCloseable {
     /// Replaces the catalog in etcd with a newer one. An interrupted call can be repeated, because the version is
     /// raised only by the last transaction.
     public void restore(Catalog newest) throws IOException, InterruptedException {
+        long version = newest.version() + RESTORE_VERSIONS;
         writing.acquire();
         try {
             while (true) {
                 ClusterView _ = refresh();
                 Catalog base = stored;
-                if (base.version() >= newest.version() && base.clusterId().equals(newest.clusterId())) {
+                if (base.version() >= version && base.clusterId().equals(newest.clusterId())) {
                     return;
                 }
                 CatalogEdit edit = difference(base, newest);
-                boolean last = edit.changes().size() < CatalogEdit.KEYS_MAX;
                 // Version 0 makes every host keep its own catalog in the meantime.
-                boolean _ = commit(base, edit, last ? newest.version() + RESTORE_VERSIONS : 0);
+                boolean _ = commit(base, edit, edit.changes().isEmpty() ? version : 0);
             }
         } finally {
             writing.release();
         }
     }
 
-    /// Returns up to [CatalogEdit#KEYS_MAX] of the changes that turn one catalog into another.
+    /// Returns as many of the changes that turn one catalog into another as fit into a transaction.
     private static CatalogEdit difference(Catalog from, Catalog to) {
-        CatalogEdit edit = new CatalogEdit();
-        Stream.concat(from.entries("").keySet().stream(), to.entries("").keySet().stream())
+        List<String> keys = Stream.concat(from.entries("").keySet().stream(), to.entries("").keySet().stream())
                 .distinct()
                 .filter(key -> !key.equals(Catalog.HEAD) && !from.get(key).equals(to.get(key)))
                 .limit(CatalogEdit.KEYS_MAX)
-                .forEach(key -> to.get(key).ifPresentOrElse(value -> edit.put(key, value), () -> edit.delete(key)));
+                .toList();
+        CatalogEdit edit = new CatalogEdit();
+        long chars = 0;
+        for (String key : keys) {
+            chars += to.get(key).orElse("").length();
+            if (chars > RESTORE_CHARS_MAX && !edit.changes().isEmpty()) {
+                break;
+            }
+            to.get(key).ifPresentOrElse(value -> edit.put(key, value), () -> edit.delete(key));
+        }
         return edit;
     }
 
@@ -311,8 +333,8 @@ public final class CatalogStore implements AutoCloseable {
 
     /// Stores an edit unless the catalog has changed since `base`. Returns whether it did, once the view has moved on.
     private boolean commit(Catalog base, CatalogEdit edit, long version) throws IOException, InterruptedException {
-        String previous = head(base);
-        String head = version + " " + Names.randomId();
+        String previous = base.head();
+        String head = base.nextHead(version);
         ObjectNode transaction = Json.object();
         ObjectNode guard = key(CATALOG + Catalog.HEAD);
         transaction
@@ -327,7 +349,7 @@ public final class CatalogStore implements AutoCloseable {
         operations.add(operation(RECEIPTS + host, Optional.of(head)));
         transaction.putArray("failure").addObject().set("requestRange", key(RECEIPTS + host));
         JsonNode response = send(transaction);
-        boolean _ = await(_ -> !head(stored).equals(previous), WATCH_TIMEOUT);
+        boolean _ = await(_ -> !stored.head().equals(previous), WATCH_TIMEOUT);
         return response.path("succeeded").asBoolean()
                 || value(response.path("responses").path(0).path("response_range"))
                         .equals(head);
@@ -361,10 +383,6 @@ public final class CatalogStore implements AutoCloseable {
 
     private static String value(JsonNode range) throws IOException {
         return Etcd.decode(range.path("kvs").path(0).path("value"));
-    }
-
-    private static String head(Catalog catalog) {
-        return catalog.get(Catalog.HEAD).orElse("");
     }
 
     Etcd etcd() {

@@ -45,8 +45,16 @@ public record ClusterView(
                 || membership(volume).map(it -> it.member(host).isPresent()).orElse(volume.involves(host));
     }
 
+    /// Whether a host is online, and reports no fault of its pool or of its replica of a volume.
+    public boolean isWorking(String host, VolumeRecord volume) {
+        Presence presence = online.get(host);
+        return presence != null
+                && presence.poolFault() == null
+                && !presence.failedVolumes().contains(volume.id());
+    }
+
     /// Returns the host that plans: the first by name of those that hold a lease.
     public Optional<String> planner() {
-        return online.keySet().stream().min(Comparator.naturalOrder());
+        return online.keySet().stream().filter(host -> !isRemoved(host)).min(Comparator.naturalOrder());
     }
 }

@@ -8,7 +8,7 @@ import org.jspecify.annotations.Nullable;
 /// @param freeBytes the free space of its pool, to within about 10 %
 /// @param poolFault why its pool cannot be used; null if it can
 /// @param failedVolumes the IDs of the volumes whose replica has not been running for `replace-after`
-/// @param newerCatalog the version of the catalog in its pool if etcd has an older one; otherwise 0
+/// @param newerCatalog a version above etcd's if etcd lacks changes that the host has seen; otherwise 0
 ///
 /// @hidden
 public record Presence(long freeBytes, @Nullable String poolFault, Set<String> failedVolumes, long newerCatalog) {

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 
@@ -17,9 +18,8 @@ public final class Maintenance {
         for (VolumeRecord volume : volumesOf(view, host)) {
             long others = view.membership(volume).stream()
                     .flatMap(it -> it.inSync().stream())
-                    .filter(it -> !it.equals(host)
-                            && view.online().containsKey(it)
-                            && view.mode(it) == HostRecord.Mode.ACTIVE)
+                    .filter(it ->
+                            !it.equals(host) && view.isWorking(it, volume) && view.mode(it) == HostRecord.Mode.ACTIVE)
                     .count();
             if (others < Math.max(1, volume.replicas() - 1)) {
                 return Optional.of(
@@ -35,16 +35,19 @@ public final class Maintenance {
     public static Optional<String> evacuationObstacle(ClusterView view, String host) {
         Placement placement = new Placement(view);
         for (VolumeRecord volume : volumesOf(view, host)) {
-            List<String> staying =
-                    volume.hosts().stream().filter(it -> !it.equals(host)).toList();
-            if (volume.hosts().contains(host) && staying.size() < volume.replicas()) {
-                Optional<String> target = placement.choose(volume, staying);
+            // Hosts that are being emptied already need their replacements first.
+            List<String> staying = new ArrayList<>(volume.hosts());
+            staying.removeIf(it -> it.equals(host) || view.mode(it) == HostRecord.Mode.EVACUATED);
+            VolumeRecord trial = volume;
+            while (volume.hosts().contains(host) && staying.size() < volume.replicas()) {
+                Optional<String> target = placement.choose(trial, staying);
                 if (target.isEmpty()) {
                     return Optional.of(
                             "no host can take its replica of %s (%s); add a host, lower the volume's replicas"
-                                    .formatted(volume.name(), placement.obstacles(volume)));
+                                    .formatted(volume.name(), placement.obstacles(trial)));
                 }
-                VolumeRecord _ = placement.add(volume, target.get());
+                trial = placement.add(trial, target.get());
+                staying.add(target.get());
             }
         }
         return Optional.empty();
@@ -57,11 +60,12 @@ public final class Maintenance {
         }
         List<VolumeRecord> volumes = volumesOf(view, host);
         for (VolumeRecord volume : volumes) {
+            // The in-sync set does not shrink below the minimum, so it may name replicas that no longer exist.
             if (view.membership(volume).stream()
                     .flatMap(it -> it.inSync().stream())
-                    .allMatch(it -> it.equals(host) || view.isRemoved(it))) {
+                    .allMatch(it -> it.equals(host) || view.isRemoved(it) || !view.isWorking(it, volume))) {
                 return Optional.of(
-                        "it may have the only current copy of the volume %s; run `lockstep cluster drain %s --replicas`, or delete the volume"
+                        "it may have the only current copy of the volume %s; start the volume's other hosts, run `lockstep cluster drain %s --replicas`, or delete the volume"
                                 .formatted(volume.name(), host));
             }
         }

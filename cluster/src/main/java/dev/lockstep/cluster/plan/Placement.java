@@ -2,7 +2,6 @@ package dev.lockstep.cluster.plan;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Collection;
@@ -45,14 +44,13 @@ public final class Placement {
 
     /// Returns why a host cannot receive a replica of a volume, as a clause that begins with its name.
     public Optional<String> obstacle(HostRecord host, VolumeRecord volume) {
-        Presence presence = view.online().get(host.name());
         if (host.mode() != HostRecord.Mode.ACTIVE) {
             return Optional.of(host.name() + " is " + host.mode());
         }
-        if (presence == null) {
+        if (!view.online().containsKey(host.name())) {
             return Optional.of(host.name() + " is offline");
         }
-        if (presence.poolFault() != null || presence.failedVolumes().contains(volume.id())) {
+        if (!view.isWorking(host.name(), volume)) {
             return Optional.of(host.name() + " has a failed pool or replica");
         }
         return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes());

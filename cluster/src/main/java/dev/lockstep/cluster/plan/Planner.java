@@ -47,7 +47,7 @@ public final class Planner {
         List<VolumeRecord> due = new ArrayList<>();
         for (VolumeRecord volume : view.catalog().volumes().values()) {
             for (String target : targets(volume)) {
-                countCopy(view.membership(volume).orElseThrow().primary(), target);
+                countCopy(volume, view.membership(volume).orElseThrow().primary(), target);
             }
             if (volume.origin() != null
                     || volume.hosts().size() != volume.replicas()
@@ -99,7 +99,7 @@ public final class Planner {
             return volume;
         }
         Optional<String> target = placement.choose(volume, staying, host -> mayCopy(host) && !lost.contains(host));
-        target.ifPresent(host -> countCopy(source, host));
+        target.ifPresent(host -> countCopy(volume, source, host));
         return target.map(host -> placement.add(volume, host)).orElse(volume);
     }
 
@@ -163,8 +163,13 @@ public final class Planner {
         return copying.getOrDefault(host, 0) < view.catalog().settings().rebuildsPerHost();
     }
 
-    private void countCopy(String source, String target) {
-        copying.merge(source, 1, Integer::sum);
-        copying.merge(target, 1, Integer::sum);
+    /// A copy from a failed replica may never begin, and must not keep the target from receiving others.
+    private void countCopy(VolumeRecord volume, String source, String target) {
+        if (volume.involves(source)) {
+            copying.merge(source, 1, Integer::sum);
+            if (view.isWorking(source, volume)) {
+                copying.merge(target, 1, Integer::sum);
+            }
+        }
     }
 }

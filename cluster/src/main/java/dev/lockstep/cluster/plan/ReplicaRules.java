@@ -17,11 +17,13 @@ public final class ReplicaRules {
     private ReplicaRules() {}
 
     /// Whether a host should run its replica. A surplus replica runs until it is known not to be a member.
-    public static boolean runsReplica(ClusterView view, String self, VolumeRecord volume) {
+    ///
+    /// @param running whether it runs now. A restored etcd may have a record from before it became a member
+    public static boolean runsReplica(ClusterView view, String self, VolumeRecord volume, boolean running) {
         return volume.hosts().contains(self)
                 || (volume.surplus().contains(self)
                         && view.membership(volume)
-                                .map(it -> it.member(self).isPresent())
+                                .map(it -> it.member(self).isPresent() || (running && !view.isCurrent()))
                                 .orElse(true));
     }
 

@@ -219,6 +219,11 @@ public final class DirectoryPool implements Pool {
     }
 
     @Override
+    public boolean hasCatalog() {
+        return Files.exists(catalog());
+    }
+
+    @Override
     public Catalog loadCatalog() throws IOException {
         requirePresent();
         try {

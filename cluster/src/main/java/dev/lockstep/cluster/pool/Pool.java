@@ -39,6 +39,9 @@ public interface Pool {
     /// @throws IOException if the pool has disappeared
     Space space() throws IOException;
 
+    /// Whether a catalog is saved. A pool that has been replaced or prepared again has none.
+    boolean hasCatalog();
+
     /// Returns the saved catalog; [Catalog#EMPTY] if the pool is new.
     Catalog loadCatalog() throws IOException;
 

@@ -15,6 +15,7 @@ import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.OpenImage;
+import java.io.EOFException;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -100,7 +101,11 @@ final class Adoption {
     }
 
     /// Examines a disk of this host. It fails while the pair or a volume has the disk open.
-    static Finding examine(Disk disk) throws IOException {
+    static Finding examine(Disk disk) throws IOException, InterruptedException {
+        return HostPool.offCarrier(() -> read(disk), TIMEOUT);
+    }
+
+    private static Finding read(Disk disk) throws IOException {
         String format = Objects.requireNonNullElse(disk.format(), disk.path().endsWith(".qcow2") ? "qcow2" : "raw");
         VolumeRecord.Image image = new VolumeRecord.Image(disk.path(), format);
         Path file = Path.of(disk.path());
@@ -136,6 +141,8 @@ final class Adoption {
     private static boolean hasQcow2Header(Path file) throws IOException {
         try (RandomAccessFile image = new RandomAccessFile(file.toFile(), "r")) {
             return image.readInt() == QCOW2_MAGIC;
+        } catch (EOFException _) {
+            return false;
         }
     }
 

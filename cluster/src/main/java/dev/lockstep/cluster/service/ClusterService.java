@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.service;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -28,10 +26,9 @@ import java.util.Objects;
 ///
 /// @hidden
 public final class ClusterService implements AutoCloseable {
-    /// How long a start waits for etcd before it serves the saved catalog, which may have deleted volumes.
+    /// How long a start waits for the pool, and then for etcd. After that it serves the catalog that it has, which may
+    /// have deleted volumes.
     private static final Duration CATALOG_TIMEOUT = Duration.ofSeconds(3);
-
-    private static final Duration COMMAND_TIMEOUT = Duration.ofMinutes(3);
 
     private final LocalHost host;
     private final NodeHost nodes;
@@ -97,8 +94,7 @@ public final class ClusterService implements AutoCloseable {
         if (socket != null) {
             Address _ = control.listen(socket);
         }
-        host.start();
-        boolean _ = host.store().await(_ -> host.store().hasTried(), CATALOG_TIMEOUT);
+        host.start(CATALOG_TIMEOUT);
         workers.start();
         planning.start();
         creation.start();
@@ -121,21 +117,11 @@ public final class ClusterService implements AutoCloseable {
     }
 
     /// Adds commands to the host's monitor and to its control socket.
-    public void register(List<Command<?>> commands) {
+    private void register(List<Command<?>> commands) {
         for (Command<?> command : commands) {
             command.register(nodes.monitor());
             command.register(control);
         }
-    }
-
-    /// Runs a command on the monitor of any host of the cluster.
-    public JsonNode execute(String otherHost, String command, ObjectNode arguments)
-            throws IOException, InterruptedException {
-        return peers.execute(otherHost, command, arguments, COMMAND_TIMEOUT);
-    }
-
-    public HostConfig config() {
-        return host.config();
     }
 
     public CatalogStore store() {

@@ -27,7 +27,7 @@ public final class ClusterSetup {
     /// @throws IOException if etcd is unavailable, the cluster has another key, or the name or an address is taken
     public static Optional<String> check(HostConfig config) throws IOException, InterruptedException {
         HostRecord _ = config.toRecord();
-        try (CatalogStore store = new CatalogStore(config.etcd(), config.name(), Catalog.EMPTY)) {
+        try (CatalogStore store = new CatalogStore(config.etcd(), config.name())) {
             Catalog catalog = store.refresh().catalog();
             if (catalog.version() == 0) {
                 return Optional.empty();

@@ -19,6 +19,7 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The commands that show the cluster, maintain its hosts, and recover its catalog.
@@ -53,7 +54,8 @@ final class HostCommands {
             @Argument("The only volume to report on.") @Nullable
             String volume) {}
 
-    private record CatalogCopy(Map<String, String> entries) {}
+    /// @param poolUnread whether the host's pool is missing, and may have a newer catalog
+    private record CatalogCopy(Map<String, String> entries, boolean poolUnread) {}
 
     private final LocalHost host;
     private final Peers peers;
@@ -108,8 +110,12 @@ final class HostCommands {
                 Command.query(
                         "x-host-catalog",
                         "Returns the newest catalog that this host has seen.",
-                        _ -> RecordJson.tree(
-                                new CatalogCopy(host.store().view().catalog().entries("")))));
+                        _ -> RecordJson.tree(catalogCopy())));
+    }
+
+    private CatalogCopy catalogCopy() {
+        boolean poolUnread = !host.pool().isPresent();
+        return new CatalogCopy(host.store().view().catalog().entries(""), poolUnread);
     }
 
     private ClusterStatus status() throws InterruptedException {
@@ -172,13 +178,16 @@ final class HostCommands {
 
     private ClusterClient.Recovery recover(boolean force) throws IOException, InterruptedException {
         try {
-            Catalog newest = newestCatalog(host.store().refresh().catalog(), force);
+            List<Catalog> copies = catalogs(host.store().refresh().catalog(), force);
+            Catalog newest = copies.stream().reduce(Catalog::merge).orElseThrow();
+            // Another host may have seen a change before this one.
+            ClusterView _ = host.store().refresh();
             Catalog stored = host.store().stored();
             if (!stored.mayPrecede(newest)) {
                 throw new IOException(
                         "etcd holds another cluster (%s); check its address".formatted(stored.clusterId()));
             }
-            boolean lost = stored.version() < newest.version();
+            boolean lost = !copies.stream().allMatch(stored::follows);
             if (lost) {
                 host.store().restore(newest);
             }
@@ -189,29 +198,31 @@ final class HostCommands {
         }
     }
 
-    /// Asks the hosts of a catalog for theirs. A newer one may name further hosts, which are asked in turn.
-    private Catalog newestCatalog(Catalog known, boolean force) throws IOException {
+    /// Returns the catalogs of all hosts, the newest first. A newer one may name further hosts, which are asked in
+    /// turn.
+    private List<Catalog> catalogs(Catalog known, boolean force) throws IOException {
         if (known.version() == 0) {
             throw new IOException("the pool of this host has none; run the command on another host");
         }
         Map<String, CatalogCopy> copies =
                 peers.gather(known.presentHosts(), "x-host-catalog", Json.object(), CatalogCopy.class);
-        Optional<Catalog> newer = copies.values().stream()
-                .map(copy -> Catalog.of(copy.entries()))
-                .filter(it -> it.clusterId().equals(known.clusterId()) && it.version() > known.version())
-                .max(Comparator.comparingLong(Catalog::version));
-        if (newer.isPresent()) {
-            return newestCatalog(newer.get(), force);
+        List<Catalog> catalogs = Stream.concat(
+                        Stream.of(known), copies.values().stream().map(copy -> Catalog.of(copy.entries())))
+                .filter(it -> it.clusterId().equals(known.clusterId()))
+                .sorted(Comparator.comparingLong(Catalog::version).reversed())
+                .toList();
+        if (catalogs.getFirst().version() > known.version()) {
+            return catalogs(catalogs.getFirst(), force);
         }
         List<String> silent = known.presentHosts().stream()
                 .map(HostRecord::name)
-                .filter(name -> !copies.containsKey(name))
+                .filter(name -> !copies.containsKey(name) || copies.get(name).poolUnread())
                 .toList();
         if (!silent.isEmpty() && !force) {
             throw new IOException(
-                    "there is no response from %s, whose catalog may be newer; start the service there, or pass --force"
+                    "there is no pool on or no response from %s, whose catalog may be newer; mount the pool and start the service there, or pass --force"
                             .formatted(String.join(", ", silent)));
         }
-        return known;
+        return catalogs;
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
 import java.util.Collection;
@@ -42,13 +43,20 @@ record HostReport(
     record Progress(long copiedBytes, long totalBytes) {}
 
     /// Returns the report of the replica that is a volume's primary. Of two, the one with the newer record counts.
-    static Optional<NodeReport> primary(Collection<HostReport> reports, VolumeRecord volume) {
+    /// A primary that etcd shows to have been replaced does not count, even if its successor has not responded.
+    static Optional<NodeReport> primary(Collection<HostReport> reports, ClusterView view, VolumeRecord volume) {
         return reports.stream()
                 .flatMap(report -> Stream.ofNullable(report.volumes().get(volume.id())))
                 .flatMap(report -> Stream.ofNullable(report.node()))
                 .max(Comparator.<NodeReport>comparingLong(
                                 node -> node.facts().membership().version())
                         .thenComparing(node -> node.facts().primary()))
-                .filter(node -> node.facts().primary());
+                .filter(node -> node.facts().primary())
+                .filter(node -> view.membership(volume)
+                        .filter(stored -> stored.version()
+                                        > node.facts().membership().version()
+                                && !stored.primary()
+                                        .equals(node.facts().membership().primary()))
+                        .isEmpty());
     }
 }

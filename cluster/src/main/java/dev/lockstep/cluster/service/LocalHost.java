@@ -14,123 +14,73 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// This host as a part of the cluster: its record in the catalog, its lease, and its pool with the saved catalog.
-/// Thread-safe.
+/// This host as a part of the cluster: its record in the catalog, its lease, and its pool. Thread-safe.
 final class LocalHost implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Duration LEASE_MIN = Duration.ofSeconds(5);
     private static final int LEASE_HEARTBEAT_TIMEOUTS = 3;
 
-    /// The published free space changes in steps of this fraction, so that an idle cluster writes no revisions.
-    private static final double FREE_STEP = 0.1;
-
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final HostConfig config;
-    private final Pool pool;
+    private final HostPool pool;
     private final CatalogStore store;
     private final HostLease lease;
-    private final Loop poolLoop = new Loop("pool", this::examinePool);
     private final Loop joinLoop = new Loop("cluster", this::join);
     private final Loop leaseLoop = new Loop("lease", this::renewLease);
-    private final Set<String> failedVolumes = ConcurrentHashMap.newKeySet();
-    private final Semaphore saving = new Semaphore(1);
 
-    /// The catalog in the pool.
-    private volatile Catalog saved = Catalog.EMPTY;
+    /// The [System#nanoTime] since which each replica has not been working, by the ID of its volume.
+    private final Map<String, Long> failingSince = new ConcurrentHashMap<>();
 
-    /// Whether the host has yet to be accepted with its present pool.
-    private volatile boolean joining;
-
-    private volatile Pool.Space space = new Pool.Space(0, 0);
-    private volatile long publishedFreeBytes;
-    private volatile @Nullable String poolFault;
-
-    /// Reads the saved catalog and connects to etcd. A missing pool leaves a host that only forwards.
-    LocalHost(HostConfig config, Pool pool) throws IOException {
+    /// Connects to etcd, without waiting for it.
+    LocalHost(HostConfig config, Pool storage) throws IOException {
         this.config = config;
-        this.pool = pool;
-        try {
-            saved = pool.loadCatalog();
-        } catch (IOException _) {
-            // The measurement below reports it.
-        }
-        joining = saved.version() == 0;
-        measurePool();
-        store = new CatalogStore(config.etcd(), config.name(), saved);
+        store = new CatalogStore(config.etcd(), config.name());
         Duration timeToLive =
                 Collections.max(List.of(LEASE_MIN, config.heartbeatTimeout().multipliedBy(LEASE_HEARTBEAT_TIMEOUTS)));
         lease = new HostLease(store, config.name(), timeToLive);
+        pool = new HostPool(storage, store, timeToLive);
     }
 
-    /// Joins the cluster in the background, and keeps the lease and the saved catalog up to date.
-    void start() {
-        store.onChange(poolLoop::wake);
+    /// Reads the saved catalog, and joins the cluster in the background. A host whose pool is missing or hangs only
+    /// forwards requests.
+    ///
+    /// @param wait how long to wait for the pool, and then for etcd
+    void start(Duration wait) throws InterruptedException {
+        pool.start(wait);
         store.onChange(joinLoop::wake);
-        List.of(poolLoop, joinLoop, leaseLoop).forEach(Loop::start);
-    }
-
-    private Duration examinePool() throws IOException, InterruptedException {
-        measurePool();
-        if (poolFault == null) {
-            saveCatalog();
-        }
-        return INTERVAL;
-    }
-
-    private void measurePool() {
-        try {
-            space = pool.space();
-            poolFault = null;
-            if (Math.abs(space.freeBytes() - publishedFreeBytes) > publishedFreeBytes * FREE_STEP) {
-                publishedFreeBytes = space.freeBytes();
-            }
-        } catch (IOException e) {
-            if (poolFault == null) {
-                LOG.error("{}", e.getMessage());
-            }
-            space = new Pool.Space(0, 0);
-            poolFault = e.getMessage();
-        }
-    }
-
-    /// Stores the newest catalog in the pool, unless it is there.
-    void saveCatalog() throws IOException, InterruptedException {
-        saving.acquire();
-        try {
-            Catalog catalog = store.view().catalog();
-            if (!joining && catalog.version() != saved.version()) {
-                pool.saveCatalog(catalog);
-                saved = catalog;
-            }
-        } finally {
-            saving.release();
-        }
+        List.of(joinLoop, leaseLoop).forEach(Loop::start);
+        boolean _ = store.await(_ -> store.hasTried(), wait);
     }
 
     private Duration join() throws IOException, InterruptedException {
+        // Without its pool, a host cannot show that it is new, or that it has no catalog.
+        boolean hasPool = pool.isPresent();
+        boolean joining = !pool.isAccepted();
         ClusterView view = store.view();
         if (view.catalog().version() == 0) {
             boolean lost = view.online().values().stream().anyMatch(it -> it.newerCatalog() > 0);
-            if (store.isConnected()
+            if (hasPool
+                    && store.isConnected()
                     && !lost
                     && store.create(new CatalogEdit().put(config.toSettings()).put(config.toRecord()))) {
                 LOG.info("founded the cluster {}", config.toSettings().id());
             }
             return INTERVAL;
         }
-        boolean hasReplicas = joining && poolFault == null && !pool.list().isEmpty();
-        // A host without its pool cannot show that it is new.
-        boolean isNew = joining && (poolFault == null || !view.isRemoved(name()));
+        boolean hasReplicas = joining && hasPool && !pool.list().isEmpty();
+        boolean isNew = joining && (hasPool || !view.isRemoved(name()));
         CatalogStore.Change registration = latest -> {
             HostRecord wanted = ClusterSetup.admit(latest.catalog(), config, isNew, hasReplicas);
             return wanted.equals(latest.catalog().hosts().get(name()))
@@ -140,10 +90,7 @@ final class LocalHost implements AutoCloseable {
         if (!registration.decide(view).changes().isEmpty()) {
             ClusterView _ = store.update(registration);
         }
-        if (joining) {
-            joining = false;
-            poolLoop.wake();
-        }
+        pool.accept();
         if (!view.online().containsKey(name())) {
             leaseLoop.wake();
         }
@@ -151,21 +98,33 @@ final class LocalHost implements AutoCloseable {
     }
 
     private Duration renewLease() throws IOException, InterruptedException {
+        // In this order, a change in between does not look like a loss of data.
         ClusterView view = store.view();
-        if (!isMember(view)) {
+        Catalog catalog = view.catalog();
+        Catalog stored = store.stored();
+        if (!isMember(view) || !stored.mayPrecede(catalog)) {
             lease.revoke();
         } else if (store.isConnected()) {
-            long version = view.catalog().version();
-            long newer = store.stored().version() < version && store.stored().mayPrecede(view.catalog()) ? version : 0;
-            lease.renew(new Presence(publishedFreeBytes, poolFault(), failedVolumes, newer));
+            long newer = stored.follows(catalog) ? 0 : Math.max(catalog.version(), stored.version() + 1);
+            lease.renew(new Presence(pool.roundedFreeBytes(), pool.fault(), failedVolumes(catalog), newer));
         }
         return INTERVAL;
+    }
+
+    /// The time is checked here, because the worker of a replica on a hung disk may not run again.
+    private Set<String> failedVolumes(Catalog catalog) {
+        long latest =
+                System.nanoTime() - TimeUnit.SECONDS.toNanos(catalog.settings().replaceAfterSeconds());
+        return failingSince.entrySet().stream()
+                .filter(since -> since.getValue() - latest <= 0)
+                .map(Map.Entry::getKey)
+                .collect(Collectors.toSet());
     }
 
     /// Whether the catalog has this host, at its present addresses.
     boolean isMember(ClusterView view) {
         HostRecord known = view.catalog().hosts().get(name());
-        return !joining
+        return pool.isAccepted()
                 && known != null
                 && known.mode() != HostRecord.Mode.REMOVED
                 && known.listen().equals(config.listen().toString())
@@ -178,7 +137,7 @@ final class LocalHost implements AutoCloseable {
         if (isMember(view)) {
             return view.fault();
         }
-        return Stream.of(joinLoop.fault(), view.fault())
+        return Stream.of(joinLoop.fault(), view.catalog().version() == 0 ? pool.fault() : null, view.fault())
                 .filter(Objects::nonNull)
                 .findFirst()
                 .orElse("this host has not joined the cluster");
@@ -213,11 +172,15 @@ final class LocalHost implements AutoCloseable {
         }
     }
 
-    /// Publishes whether a volume's replica has failed for `replace-after`.
-    void setFailed(String volumeId, boolean failed) {
-        if (failed ? failedVolumes.add(volumeId) : failedVolumes.remove(volumeId)) {
-            leaseLoop.wake();
-        }
+    /// Records that a replica does not work. After `replace-after` the lease publishes that.
+    ///
+    /// @param sinceNanos a reading of [System#nanoTime]
+    void setFailing(String volumeId, long sinceNanos) {
+        failingSince.put(volumeId, sinceNanos);
+    }
+
+    void clearFailing(String volumeId) {
+        failingSince.remove(volumeId);
     }
 
     String name() {
@@ -228,7 +191,7 @@ final class LocalHost implements AutoCloseable {
         return config;
     }
 
-    Pool pool() {
+    HostPool pool() {
         return pool;
     }
 
@@ -236,22 +199,11 @@ final class LocalHost implements AutoCloseable {
         return store;
     }
 
-    Pool.Space space() {
-        return space;
-    }
-
-    /// Returns why the pool cannot be used, or its catalog cannot be saved; null if both work.
-    @Nullable
-    String poolFault() {
-        String missing = poolFault;
-        return missing != null ? missing : poolLoop.fault();
-    }
-
     /// Stops without ending the lease, as a killed process would.
     void crash() {
-        List.of(joinLoop, leaseLoop, poolLoop).forEach(Loop::stop);
+        List.of(joinLoop, leaseLoop).forEach(Loop::stop);
         store.close();
-        poolLoop.close();
+        pool.crash();
     }
 
     @Override
@@ -261,12 +213,13 @@ final class LocalHost implements AutoCloseable {
             if (store.isConnected()) {
                 lease.revoke();
             }
-            saveCatalog();
         } catch (IOException e) {
-            LOG.debug("the lease or the catalog was left as it is: {}", e.getMessage());
+            LOG.debug("the lease was left to expire: {}", e.getMessage());
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }
-        crash();
+        joinLoop.stop();
+        store.close();
+        pool.close();
     }
 }

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.service;
 
-import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
@@ -36,6 +35,7 @@ final class LocalReplica {
     private static final long RESTART_NANOS_MAX = TimeUnit.SECONDS.toNanos(30);
 
     private static final long RESTART_NANOS_MIN = TimeUnit.SECONDS.toNanos(2);
+    private static final long START_NANOS_MAX = TimeUnit.SECONDS.toNanos(30);
     private static final long IMAGE_CHECK_NANOS = TimeUnit.SECONDS.toNanos(10);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
@@ -63,15 +63,20 @@ final class LocalReplica {
         return failure;
     }
 
+    boolean isStarted() {
+        return started;
+    }
+
     /// Returns the running node, which it starts if necessary. There is none after a [#failure], and for a surplus
     /// replica that does not exist.
-    Optional<ReplicaNode> keepRunning(ClusterView view, VolumeRecord volume, List<Member> members)
-            throws InterruptedException {
+    Optional<ReplicaNode> keepRunning(VolumeRecord volume, List<Member> members) throws InterruptedException {
         long now = System.nanoTime();
         try {
             if (failure == null && started) {
                 check(volume, now);
             } else if (failure == null || now - failedNanos >= restartNanos()) {
+                // A start on a hung disk does not return.
+                host.setFailing(volume.id(), failingSince.orElse(now + START_NANOS_MAX));
                 start(volume, members);
             }
         } catch (IOException | IllegalArgumentException e) {
@@ -82,10 +87,11 @@ final class LocalReplica {
             failedNanos = now;
             failingSince = OptionalLong.of(failingSince.orElse(now));
         }
-        long failingSeconds = TimeUnit.NANOSECONDS.toSeconds(now - failingSince.orElse(now));
-        host.setFailed(
-                volume.id(),
-                failure != null && failingSeconds >= view.catalog().settings().replaceAfterSeconds());
+        if (failure == null) {
+            host.clearFailing(volume.id());
+        } else {
+            host.setFailing(volume.id(), failingSince.orElse(now));
+        }
         return nodes.replica(name).filter(_ -> failure == null);
     }
 
@@ -98,7 +104,7 @@ final class LocalReplica {
         nodes.stopReplica(name);
         Optional<Pool.Replica> found = host.pool().find(volume);
         if (found.isPresent() || volume.hosts().contains(host.name())) {
-            Pool.Replica files = found.isPresent() ? found.get() : create(volume);
+            Pool.Replica files = found.isPresent() ? found.get() : host.pool().create(volume, host.name());
             // A volume has a limited number of members, and the list must have this host.
             List<Member> listed = members.stream()
                     .filter(it ->
@@ -115,15 +121,7 @@ final class LocalReplica {
         failure = null;
     }
 
-    private Pool.Replica create(VolumeRecord volume) throws IOException, InterruptedException {
-        // The saved catalog must describe every replica in the pool.
-        host.saveCatalog();
-        VolumeRecord.Origin origin = volume.origin();
-        VolumeRecord.Image adopted = origin == null ? null : origin.images().get(host.name());
-        return adopted == null ? host.pool().create(volume) : host.pool().adopt(volume, adopted);
-    }
-
-    private void check(VolumeRecord volume, long now) throws IOException {
+    private void check(VolumeRecord volume, long now) throws IOException, InterruptedException {
         ReplicaNode node = nodes.replica(name)
                 .orElseThrow(() -> new IOException(nodes.failure(name).orElse("it has stopped")));
         Status status = node.status();
@@ -154,7 +152,7 @@ final class LocalReplica {
         started = false;
         failure = null;
         failingSince = OptionalLong.empty();
-        host.setFailed(volume.id(), false);
+        host.clearFailing(volume.id());
     }
 
     /// Describes the running node; empty if there is none, or it has no membership record yet.

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.service;
 
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
@@ -97,9 +98,17 @@ final class Loop implements AutoCloseable {
     /// Ends the loop, and waits a limited time for the current run.
     @Override
     public void close() {
-        stop();
+        closeAll(List.of(this));
+    }
+
+    /// Ends loops, and waits for their current runs as long as for one.
+    static void closeAll(Collection<Loop> loops) {
+        loops.forEach(Loop::stop);
+        long deadline = System.nanoTime() + STOP_TIMEOUT.toNanos();
         try {
-            boolean _ = thread.isAlive() && thread.join(STOP_TIMEOUT);
+            for (Loop loop : loops) {
+                boolean _ = loop.thread.isAlive() && loop.thread.join(Duration.ofNanos(deadline - System.nanoTime()));
+            }
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         }

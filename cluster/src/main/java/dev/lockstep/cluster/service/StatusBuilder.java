@@ -118,7 +118,7 @@ final class StatusBuilder {
         Map<String, HostReport.VolumeReport> byHost = new TreeMap<>();
         reports.forEach((host, report) ->
                 Optional.ofNullable(report.volumes().get(volume.id())).ifPresent(it -> byHost.put(host, it)));
-        Optional<HostReport.NodeReport> primary = HostReport.primary(reports.values(), volume);
+        Optional<HostReport.NodeReport> primary = HostReport.primary(reports.values(), view, volume);
         Optional<Membership> membership =
                 primary.map(it -> it.facts().membership()).or(() -> view.membership(volume));
         Set<String> hosts = new LinkedHashSet<>(volume.hosts());

@@ -228,6 +228,10 @@ final class VolumeCommands {
         }
         amend(request.name(), (view, volume) -> {
             VolumeRecord grown = volume.withSize(request.size());
+            // The present size withdraws a request that the replicas have not followed.
+            if (request.size() == before.sizeBytes() && volume.id().equals(before.id())) {
+                return grown;
+            }
             if (request.size() < volume.sizeBytes()) {
                 throw new IOException("it has %d bytes, and a volume cannot shrink".formatted(volume.sizeBytes()));
             }
@@ -242,12 +246,31 @@ final class VolumeCommands {
         });
         VolumeStatus after = poll(
                 request.name(),
-                it -> it.sizeBytes() >= request.size() && it.inSync() >= before.inSync(),
+                it -> it.sizeBytes() >= request.size()
+                        ? it.inSync() >= before.inSync()
+                        : refusal(it).isPresent(),
                 RESIZE_TIMEOUT);
-        if (after.sizeBytes() < request.size() || after.primary() == null) {
+        if (after.sizeBytes() >= request.size() && after.primary() != null) {
+            return;
+        }
+        Optional<String> refusal = refusal(after);
+        if (refusal.isEmpty() || after.primary() == null) {
             throw new IOException(
                     "it has not grown yet, and the cluster keeps trying; " + String.join("; ", after.notes()));
         }
+        // Each further attempt would pause the clients, and keep the primary from all other steps.
+        amend(
+                request.name(),
+                (_, volume) -> volume.id().equals(after.id()) && volume.sizeBytes() == request.size()
+                        ? volume.withSize(after.sizeBytes())
+                        : volume);
+        throw new IOException(refusal.get() + "; the volume keeps its size");
+    }
+
+    private static Optional<String> refusal(VolumeStatus status) {
+        return status.notes().stream()
+                .filter(note -> note.contains(VolumeWorker.CANNOT_GROW))
+                .findFirst();
     }
 
     /// Returns the first status that satisfies a condition, or else the last one.
@@ -303,7 +326,7 @@ final class VolumeCommands {
         ClusterView view = host.store().view();
         VolumeRecord volume = find(view, request.name());
         HostReport.NodeReport primary = HostReport.primary(
-                        peers.reports(view, volume, volume::involves).values(), volume)
+                        peers.reports(view, volume, volume::involves).values(), view, volume)
                 .orElseThrow(() ->
                         new IOException("cannot verify the volume '%s': it has no primary; see `lockstep volume status`"
                                 .formatted(volume.name())));
@@ -316,8 +339,8 @@ final class VolumeCommands {
         VolumeRecord volume = find(before, name);
         requireNoGuest(before, name);
         VolumeStatus _ = poll(name, it -> it.clients() == 0, DISCONNECT_TIMEOUT);
-        Map<String, HostReport> reports = peers.reports(
-                before, volume, it -> volume.involves(it) || before.online().containsKey(it));
+        // A host that has lost etcd has no lease, but still serves its clients.
+        Map<String, HostReport> reports = peers.reports(before, volume, _ -> true);
         for (HostRecord other : before.catalog().presentHosts()) {
             HostReport report = reports.get(other.name());
             if (report == null && before.online().containsKey(other.name())) {
@@ -342,7 +365,8 @@ final class VolumeCommands {
                 .await(
                         view -> Stream.ofNullable(view.catalog().tombstones().get(volume.id()))
                                 .flatMap(tombstone -> tombstone.surplus().stream())
-                                .noneMatch(it -> reports.containsKey(it)
+                                .noneMatch(it -> view.online().containsKey(it)
+                                        && reports.containsKey(it)
                                         && reports.get(it).poolFault() == null),
                         CLEAN_UP_TIMEOUT);
     }

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.Placement;
@@ -82,11 +83,13 @@ final class VolumeCreation implements AutoCloseable {
     String begin(String name, long sizeBytes, SequencedMap<String, VolumeRecord.Image> images)
             throws IOException, InterruptedException {
         VolumeRecord.Origin origin = new VolumeRecord.Origin(host.name(), images);
-        return begin(
-                name,
-                false,
-                (_, id) -> new VolumeRecord(
-                        name, id, sizeBytes, images.size(), List.copyOf(images.keySet()), Set.of(), origin, null));
+        return begin(name, false, (view, id) -> {
+            for (String member : images.keySet()) {
+                HostRecord _ = HostCommands.find(view, member);
+            }
+            return new VolumeRecord(
+                    name, id, sizeBytes, images.size(), List.copyOf(images.keySet()), Set.of(), origin, null);
+        });
     }
 
     private interface Design {

@@ -30,8 +30,11 @@ import org.slf4j.LoggerFactory;
 /// Brings the volume with one name to its state in the catalog, on this host: it serves the name, starts and stops the
 /// replica, executes the steps of [ReplicaRules], and deletes replicas that are no longer needed.
 ///
-/// Apart from [#wake], [#report] and [#stop], everything runs on the worker's own loop.
+/// Its private methods run on the worker's own loop.
 final class VolumeWorker {
+    /// The start of the obstacle that a worker reports while its volume fails to grow.
+    static final String CANNOT_GROW = "the replica cannot grow: ";
+
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 
     private static final Duration SETTLED_INTERVAL = Duration.ofSeconds(5);
@@ -62,8 +65,8 @@ final class VolumeWorker {
         loop = new Loop(name, this::run);
     }
 
-    void start() {
-        loop.start();
+    Loop loop() {
+        return loop;
     }
 
     void wake() {
@@ -74,15 +77,6 @@ final class VolumeWorker {
     /// Whether the last run has found nothing to serve or to delete.
     boolean isIdle() {
         return idle;
-    }
-
-    void stop() {
-        loop.stop();
-    }
-
-    /// Stops, and waits for the current step.
-    void close() {
-        loop.close();
     }
 
     /// Returns this host's report, by the volume's ID; nothing if the volume has no replica and no clients here.
@@ -128,8 +122,8 @@ final class VolumeWorker {
             attachedMembers = members;
         }
         served = volume;
-        if (ReplicaRules.runsReplica(view, host.name(), volume)) {
-            Optional<ReplicaNode> node = replica.keepRunning(view, volume, members);
+        if (ReplicaRules.runsReplica(view, host.name(), volume, replica.isStarted())) {
+            Optional<ReplicaNode> node = replica.keepRunning(volume, members);
             if (node.isPresent()) {
                 return advance(view, volume, node.get());
             }
@@ -157,7 +151,7 @@ final class VolumeWorker {
             throws IOException, InterruptedException {
         if (volume.membershipId() == null) {
             if (ReplicaRules.founds(view, host.name(), volume)) {
-                found(volume, node);
+                found(view, volume, node);
             }
             return INTERVAL;
         }
@@ -179,12 +173,17 @@ final class VolumeWorker {
     }
 
     /// Promotes the first primary of a new volume, and records the ID of its membership record.
-    private void found(VolumeRecord volume, ReplicaNode node) throws IOException, InterruptedException {
+    private void found(ClusterView view, VolumeRecord volume, ReplicaNode node)
+            throws IOException, InterruptedException {
         if (node.membership().isEmpty()) {
             Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, false);
         }
         String id = Objects.requireNonNull(
                 Objects.requireNonNull(node.status().health()).pairId());
+        // A new replica accepts any primary that calls it by the volume's name.
+        if (view.catalog().tombstones().values().stream().anyMatch(it -> id.equals(it.membershipId()))) {
+            throw new IOException("a host without etcd still runs a deleted volume with this name; stop that host");
+        }
         amend(volume, latest -> latest.withMembershipId(id));
     }
 
@@ -194,7 +193,11 @@ final class VolumeWorker {
                 Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, false);
             }
             case Step.Grow(long bytes) -> {
-                long _ = node.grow("", bytes);
+                try {
+                    long _ = node.grow("", bytes);
+                } catch (IOException e) {
+                    throw new IOException(CANNOT_GROW + e.getMessage(), e);
+                }
             }
             case Step.AddMember(String other) -> {
                 node.addMember(Objects.requireNonNull(view.catalog().hosts().get(other))
@@ -223,6 +226,7 @@ final class VolumeWorker {
             Optional<HostReport.NodeReport> primary = HostReport.primary(
                     peers.reports(view, volume, recorded.get().primary()::equals)
                             .values(),
+                    view,
                     volume);
             ClusterView latest = host.store().refresh();
             if (primary.isEmpty()

@@ -58,7 +58,7 @@ final class VolumeWorkers implements AutoCloseable {
             if (!workers.containsKey(name)) {
                 VolumeWorker worker = factory.apply(name);
                 workers.put(name, worker);
-                worker.start();
+                worker.loop().start();
             }
         }
         boolean all = before == null
@@ -68,7 +68,7 @@ final class VolumeWorkers implements AutoCloseable {
             if (all || before == null || deleted.contains(name) || differs(before, view, name)) {
                 worker.wake();
             } else if (worker.isIdle() && !catalog.volumes().containsKey(name)) {
-                worker.close();
+                worker.loop().close();
                 workers.remove(name);
             }
         });
@@ -84,20 +84,20 @@ final class VolumeWorkers implements AutoCloseable {
     /// Returns this host's report.
     ///
     /// @param volume the only volume to report on; null for all, and for the replicas that the catalog lacks
-    HostReport report(@Nullable String volume) {
+    HostReport report(@Nullable String volume) throws InterruptedException {
         Map<String, HostReport.VolumeReport> volumes = new HashMap<>();
         (volume == null ? workers.values().stream() : Stream.ofNullable(workers.get(volume)))
                 .forEach(worker -> volumes.putAll(worker.report()));
-        Pool.Space space = host.space();
+        Pool.Space space = host.pool().space();
         return new HostReport(
                 space.totalBytes(),
                 space.freeBytes(),
-                host.poolFault(),
+                host.pool().fault(),
                 volumes,
                 volume == null ? orphans() : List.of());
     }
 
-    private List<String> orphans() {
+    private List<String> orphans() throws InterruptedException {
         Catalog before = host.store().view().catalog();
         Map<String, String> replicas;
         try {
@@ -117,13 +117,13 @@ final class VolumeWorkers implements AutoCloseable {
     /// Ends the workers without waiting for their current steps.
     void stop() {
         loop.close();
-        workers.values().forEach(VolumeWorker::stop);
+        workers.values().forEach(worker -> worker.loop().stop());
     }
 
     /// Ends the workers, and waits for their current steps.
     @Override
     public void close() {
         stop();
-        workers.values().forEach(VolumeWorker::close);
+        Loop.closeAll(workers.values().stream().map(VolumeWorker::loop).toList());
     }
 }

@@ -11,9 +11,13 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.colo.machine.Member;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Random;
 import java.util.Set;
 import java.util.stream.Collectors;
@@ -203,6 +207,68 @@ class PlannerSimulationTest {
                 new ClusterView(view.catalog(), view.online(), view.memberships(), "etcd is unavailable");
         assertFalse(Planner.plan(view, Set.of("h000")).changes().isEmpty());
         assertTrue(Planner.plan(outdated, Set.of("h000")).changes().isEmpty());
+    }
+
+    @Test
+    void volumes_that_were_lost_with_a_pool_do_not_hold_up_the_other_rebuilds() {
+        SimulatedCluster cluster = new SimulatedCluster(Seeds.get(), 2, 0);
+        cluster.create("h000", 8, 1);
+        cluster.create("h000", 1, 2);
+        int _ = cluster.settle(20);
+        cluster.stop("h000");
+        cluster.round();
+        Member added = SimulatedVolume.member("h002");
+        ClusterView view = cluster.view();
+        Map<String, Presence> online = Map.of(
+                "h000", new Presence(1L << 40, "missing", Set.of(), 0),
+                "h001", new Presence(0, null, Set.of(), 0),
+                "h002", new Presence(1L << 40, null, Set.of(), 0));
+        Catalog catalog = view.catalog()
+                .with(new CatalogEdit()
+                        .put(new HostRecord("h002", "", added.listen(), added.monitor(), 0, HostRecord.Mode.ACTIVE)));
+
+        Catalog next =
+                catalog.with(Planner.plan(new ClusterView(catalog, online, view.memberships(), null), Set.of("h000")));
+
+        assertEquals(
+                Set.of("h001", "h002"),
+                Set.copyOf(Objects.requireNonNull(next.volumes().get("v8")).hosts()));
+    }
+
+    @Test
+    void force_does_not_remove_the_last_host_whose_replica_works() {
+        SimulatedCluster cluster = settled(3, 1);
+        cluster.stop("h001");
+        assertEquals(Optional.empty(), Maintenance.removalObstacle(cluster.view(), "h000", true));
+        cluster.stop("h002");
+        cluster.round();
+        assertTrue(Maintenance.removalObstacle(cluster.view(), "h000", true).isPresent());
+        assertEquals(Optional.empty(), Maintenance.removalObstacle(cluster.view(), "h001", true));
+    }
+
+    @Test
+    void two_hosts_are_not_evacuated_to_one() {
+        SimulatedCluster cluster = settled(4, 1);
+        List<String> hosts = cluster.catalog.volumes().firstEntry().getValue().hosts();
+        assertEquals(Optional.empty(), Maintenance.evacuationObstacle(cluster.view(), hosts.get(1)));
+        setMode(cluster, hosts.get(0), HostRecord.Mode.EVACUATED);
+        assertTrue(Maintenance.evacuationObstacle(cluster.view(), hosts.get(1)).isPresent());
+    }
+
+    @Test
+    void a_restored_record_does_not_stop_a_replica_that_is_leaving() {
+        SimulatedCluster cluster = settled(4, 1);
+        VolumeRecord before = cluster.catalog.volumes().firstEntry().getValue();
+        String later = cluster.hosts.stream()
+                .filter(it -> !before.involves(it))
+                .findFirst()
+                .orElseThrow();
+        VolumeRecord leaving = before.withHosts(List.of(later)).withHosts(before.hosts());
+        ClusterView view = cluster.view();
+        ClusterView restored = new ClusterView(view.catalog(), view.online(), view.memberships(), "etcd has lost data");
+        assertTrue(ReplicaRules.runsReplica(restored, later, leaving, true));
+        assertFalse(ReplicaRules.runsReplica(restored, later, leaving, false));
+        assertFalse(ReplicaRules.runsReplica(view, later, leaving, true));
     }
 
     private static SimulatedCluster settled(int hosts, int volumes) {

@@ -202,7 +202,7 @@ final class SimulatedCluster {
     private VolumeRecord work(
             String host, ClusterView view, Set<String> lost, VolumeRecord volume, VolumeRecord latest) {
         SimulatedVolume nodes = nodes(volume);
-        boolean runs = !view.isRemoved(host) && ReplicaRules.runsReplica(view, host, volume);
+        boolean runs = !view.isRemoved(host) && ReplicaRules.runsReplica(view, host, volume, false);
         if (runs && volume.hosts().contains(host)) {
             nodes.replicas.putIfAbsent(host, new SimulatedVolume.Replica());
         }

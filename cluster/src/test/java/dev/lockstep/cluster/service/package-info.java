@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.service;
+
+import org.jspecify.annotations.NullMarked;
