@@ -13,6 +13,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
@@ -378,6 +379,45 @@ class ClusterFaultsIT {
             }
             cluster.awaitHealthy("a");
             assertTrue(cluster.on("a").resize("vm1", 2 * SIZE).settled());
+        }
+    }
+
+    @Test
+    @NeedsRoot
+    @SoakOnly
+    void a_host_whose_pool_hangs_keeps_serving_and_its_replicas_are_rebuilt() throws Exception {
+        String pool = Files.createDirectory(directory.resolve("pool-a")).toString();
+        String image = directory.resolve("fs").toString();
+        Peer.run("mkfs.ext4", "-q", image, "128M").expectSuccess();
+        Peer.run("mount", "-o", "loop", image, pool).expectSuccess();
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            List<String> volumes = List.of("vm1", "vm2", "vm3", "vm4");
+            for (String volume : volumes) {
+                VolumeStatus _ = cluster.on("a").create(volume, SIZE, 2);
+            }
+            cluster.join(cluster.configure("c", 0, "key", cluster.etcd.arbiterOptions()));
+            Peer.run("fsfreeze", "-f", pool).expectSuccess();
+            try {
+                cluster.on("b").setReplaceAfter(Duration.ofSeconds(1));
+                cluster.awaitAttention("a", "does not respond");
+                for (String volume : volumes) {
+                    try (RemoteDevice disk = cluster.open("a", volume)) {
+                        assertTimeoutPreemptively(Duration.ofMinutes(1), () -> write(disk, 1));
+                    }
+                    VolumeStatus _ = cluster.awaitVolume(
+                            "a", volume, it -> it.settled() && members(it).equals(Set.of("b", "c")));
+                }
+            } finally {
+                Peer.run("fsfreeze", "-u", pool).expectSuccess();
+            }
+            for (String volume : volumes) {
+                cluster.awaitStored(volume, Set.of("b", "c"));
+                try (RemoteDevice disk = cluster.open("a", volume)) {
+                    assertWritten(disk, 1);
+                }
+            }
+        } finally {
+            Peer.run("umount", "--lazy", pool).expectSuccess();
         }
     }
 }
