@@ -5,6 +5,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.nbd.client.Timeouts;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -22,6 +23,10 @@ final class DemoClient implements AutoCloseable {
     private static final int READ_BYTES = 1 << 20;
     private static final Duration WRITE_INTERVAL = Duration.ofMillis(5);
 
+    /// A volume without a primary holds requests indefinitely, and the demo must end.
+    private static final Timeouts TIMEOUTS =
+            new Timeouts(Duration.ofMinutes(1), Duration.ofMinutes(2), Duration.ZERO, Duration.ZERO);
+
     private final RemoteDevice device;
     private final byte[] model;
     private final Random random;
@@ -32,11 +37,11 @@ final class DemoClient implements AutoCloseable {
 
     private final AtomicLong writes = new AtomicLong();
     private volatile boolean stopped;
-    private volatile @Nullable BlockException failure;
+    private volatile @Nullable Exception failure;
 
     /// Connects and begins to write. The model is the client's until [#finish] returns.
     DemoClient(String uri, byte[] model, Random random) throws BlockException {
-        this.device = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)));
+        this.device = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)).withTimeouts(TIMEOUTS));
         this.model = model;
         this.random = random;
         this.thread = Thread.ofVirtual().name("demo client").unstarted(this::write);
@@ -55,7 +60,7 @@ final class DemoClient implements AutoCloseable {
                 progress.release();
                 LockSupport.parkNanos(WRITE_INTERVAL.toNanos());
             }
-        } catch (BlockException e) {
+        } catch (BlockException | RuntimeException e) {
             failure = e;
             progress.release(WRITES_AWAITED);
         }
@@ -88,7 +93,7 @@ final class DemoClient implements AutoCloseable {
     }
 
     private void checkWrites() throws IOException {
-        BlockException failed = failure;
+        Exception failed = failure;
         if (failed != null) {
             throw new IOException("a write of the client failed: " + failed.getMessage(), failed);
         }

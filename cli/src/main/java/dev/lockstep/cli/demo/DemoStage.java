@@ -27,6 +27,7 @@ final class DemoStage implements AutoCloseable {
 
     private static final long START_LIMIT_SECONDS = 60;
     private static final long END_LIMIT_SECONDS = 60;
+    private static final long COMMAND_LIMIT_MINUTES = 3;
     private static final double NANOS_PER_SECOND = 1e9;
 
     private final long startNanos = System.nanoTime();
@@ -144,10 +145,17 @@ final class DemoStage implements AutoCloseable {
     /// Runs a command, which must succeed, and prints and returns its output.
     String run(String... arguments) throws IOException, InterruptedException {
         printCommand(arguments);
-        Process process = builder(command(arguments)).redirectErrorStream(true).start();
-        String printed = new String(process.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
-        int status = process.waitFor();
-        if (status != 0) {
+        Path output = file("command.out");
+        Process process = builder(command(arguments))
+                .redirectErrorStream(true)
+                .redirectOutput(output.toFile())
+                .start();
+        if (!process.waitFor(COMMAND_LIMIT_MINUTES, TimeUnit.MINUTES)) {
+            process.destroyForcibly();
+            throw new IOException("the command did not end within %d minutes".formatted(COMMAND_LIMIT_MINUTES));
+        }
+        String printed = Files.readString(output);
+        if (process.exitValue() != 0) {
             throw new IOException(printed.strip());
         }
         printed.lines().forEach(line -> print("  %s".formatted(line)));
