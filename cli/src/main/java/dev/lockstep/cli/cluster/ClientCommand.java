@@ -3,6 +3,7 @@ package dev.lockstep.cli.cluster;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
 import java.io.IOException;
@@ -46,6 +47,20 @@ abstract class ClientCommand implements Callable<Integer> {
         return 0;
     }
 
+    /// Returns the last word of the command, such as `list`.
+    final String commandName() {
+        return spec.name();
+    }
+
+    /// Returns the cluster's status, and prints a warning if it may be out of date.
+    final ClusterStatus statusForList(ClusterClient client) throws IOException, InterruptedException {
+        ClusterStatus status = client.status();
+        if (status.fault() != null) {
+            printProgress("warning: the list may be out of date: " + status.fault());
+        }
+        return status;
+    }
+
     final boolean isJson() {
         return json;
     }
@@ -75,11 +90,16 @@ abstract class ClientCommand implements Callable<Integer> {
         }
     }
 
-    /// Waits until a volume has the requested size and members, all in sync.
-    final void awaitSettled(ClusterClient client, String name) throws IOException, InterruptedException {
-        await(() -> {
-            VolumeStatus volume = client.volume(name);
-            return volume.settled() ? "" : StatusText.progress(volume);
-        });
+    /// Prints a volume.
+    ///
+    /// @param waits whether to wait first until it has the requested size and members, all in sync
+    final void printVolume(ClusterClient client, String name, boolean waits) throws IOException, InterruptedException {
+        if (waits) {
+            await(() -> {
+                VolumeStatus volume = client.volume(name);
+                return volume.settled() ? "" : StatusText.progress(volume);
+            });
+        }
+        print(client.volume(name));
     }
 }

@@ -70,7 +70,7 @@ public final class StatusText {
     }
 
     /// Returns a table with one row for each guest; empty if there are none.
-    public static String guests(List<GuestStatus> guests) {
+    static String guests(List<GuestStatus> guests) {
         return table(
                 guests,
                 guest -> Json.object()

@@ -59,14 +59,6 @@ public final class VolumeCommand implements Callable<Integer> {
     abstract static class Named extends ClientCommand {
         @Parameters(index = "0", paramLabel = "NAME", description = "The volume's name.")
         String name = "";
-
-        /// Waits for a requested change if the option says so, and prints the volume.
-        final void finish(ClusterClient client, WaitOption wait) throws IOException, InterruptedException {
-            if (wait.waits()) {
-                awaitSettled(client, name);
-            }
-            print(client.volume(name));
-        }
     }
 
     @Command(
@@ -76,10 +68,7 @@ public final class VolumeCommand implements Callable<Integer> {
     static final class ListAll extends ClientCommand {
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            ClusterStatus status = client.status();
-            if (status.fault() != null) {
-                printProgress("warning: the list may be out of date: " + status.fault());
-            }
+            ClusterStatus status = statusForList(client);
             print(
                     RecordJson.tree(status).path("volumes"),
                     status.volumes().isEmpty() ? "There are no volumes." : StatusText.volumes(status.volumes()));
@@ -96,10 +85,7 @@ public final class VolumeCommand implements Callable<Integer> {
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            if (waits) {
-                awaitSettled(client, name);
-            }
-            print(client.volume(name));
+            printVolume(client, name, waits);
         }
     }
 
@@ -138,7 +124,7 @@ public final class VolumeCommand implements Callable<Integer> {
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
             var _ = client.setReplicas(name, checkReplicas(replicas));
-            finish(client, wait);
+            printVolume(client, name, wait.waits());
         }
     }
 
@@ -167,7 +153,7 @@ public final class VolumeCommand implements Callable<Integer> {
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
             var _ = client.move(name, from, to);
-            finish(client, wait);
+            printVolume(client, name, wait.waits());
         }
     }
 

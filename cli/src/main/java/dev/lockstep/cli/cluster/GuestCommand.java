@@ -1,12 +1,9 @@
-package dev.lockstep.cli.guest;
+package dev.lockstep.cli.cluster;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cli.cluster.StatusText;
-import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
@@ -15,7 +12,6 @@ import java.util.List;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
-import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 
@@ -41,23 +37,15 @@ import picocli.CommandLine.Parameters;
             "  lockstep guest migrate vm1 bravo   move it to the host bravo"
         })
 public final class GuestCommand implements Callable<Integer> {
-    private static final String JSON = "Print the result as JSON.";
-
     @Override
     public Integer call() {
         throw new UsageError("a command is required: add, list, start, stop, migrate or remove");
     }
 
     /// A command that stores a request for one guest, and waits for its result.
-    abstract static class Request implements Callable<Integer> {
+    abstract static class Request extends ClientCommand {
         @Parameters(index = "0", paramLabel = "DOMAIN", description = "The name of the libvirt domain.")
         private String name = "";
-
-        @Mixin
-        private ClusterOption cluster = new ClusterOption();
-
-        @Option(names = "--json", description = JSON)
-        private boolean json;
 
         @Option(
                 names = "--timeout",
@@ -67,26 +55,29 @@ public final class GuestCommand implements Callable<Integer> {
                                 + " Default: 120, or 3600 for a migration.")
         private @Nullable Integer timeout;
 
-        final int run(String verb, ObjectNode arguments, int defaultTimeout) throws IOException, InterruptedException {
-            int seconds = timeout == null ? defaultTimeout : timeout;
+        /// Returns the arguments that this command has beyond the name and the time-out.
+        ObjectNode arguments() {
+            return Json.object();
+        }
+
+        int defaultTimeoutSeconds() {
+            return 120;
+        }
+
+        @Override
+        final void run(ClusterClient client) throws IOException, InterruptedException {
+            int seconds = timeout == null ? defaultTimeoutSeconds() : timeout;
             if (seconds < 0) {
                 throw new UsageError("--timeout must not be negative");
             }
-            JsonNode status =
-                    cluster.execute("guest-" + verb, arguments.put("name", name).put("timeout", seconds));
-            status.path("warnings")
-                    .forEach(it -> System.err.printf("lockstep guest %s: warning: %s%n", verb, it.asText()));
+            JsonNode status = client.execute(
+                    "guest-" + commandName(), arguments().put("name", name).put("timeout", seconds));
+            status.path("warnings").forEach(it -> printProgress("warning: " + it.asText()));
             String state = status.path("state").asText();
             String place = status.has("host") && !state.equals("stopped")
                     ? " on " + status.path("host").asText()
                     : "";
-            System.out.println(
-                    json ? status.toPrettyString() : status.path("name").asText() + ": " + state + place);
-            return 0;
-        }
-
-        final int run(String verb, ObjectNode arguments) throws IOException, InterruptedException {
-            return run(verb, arguments, 120);
+            print(status, status.path("name").asText() + ": " + state + place);
         }
     }
 
@@ -109,9 +100,8 @@ public final class GuestCommand implements Callable<Integer> {
         private @Nullable Integer restartAfter;
 
         @Override
-        public Integer call() throws IOException, InterruptedException {
-            return run(
-                    "add", restartAfter == null ? Json.object() : Json.object().put("restart-after", restartAfter));
+        ObjectNode arguments() {
+            return restartAfter == null ? Json.object() : Json.object().put("restart-after", restartAfter);
         }
     }
 
@@ -119,12 +109,7 @@ public final class GuestCommand implements Callable<Integer> {
             name = "start",
             description = "Start a guest, and keep it running.",
             footer = {"", "Example:", "  lockstep guest start vm1"})
-    static final class Start extends Request {
-        @Override
-        public Integer call() throws IOException, InterruptedException {
-            return run("start", Json.object());
-        }
-    }
+    static final class Start extends Request {}
 
     @Command(
             name = "stop",
@@ -137,8 +122,8 @@ public final class GuestCommand implements Callable<Integer> {
         private boolean force;
 
         @Override
-        public Integer call() throws IOException, InterruptedException {
-            return run("stop", Json.object().put("force", force));
+        ObjectNode arguments() {
+            return Json.object().put("force", force);
         }
     }
 
@@ -155,8 +140,13 @@ public final class GuestCommand implements Callable<Integer> {
         private @Nullable String host;
 
         @Override
-        public Integer call() throws IOException, InterruptedException {
-            return run("migrate", host == null ? Json.object() : Json.object().put("to", host), 3600);
+        ObjectNode arguments() {
+            return host == null ? Json.object() : Json.object().put("to", host);
+        }
+
+        @Override
+        int defaultTimeoutSeconds() {
+            return 3600;
         }
     }
 
@@ -175,8 +165,8 @@ public final class GuestCommand implements Callable<Integer> {
         private boolean force;
 
         @Override
-        public Integer call() throws IOException, InterruptedException {
-            return run("remove", Json.object().put("force", force));
+        ObjectNode arguments() {
+            return Json.object().put("force", force);
         }
     }
 
@@ -184,35 +174,16 @@ public final class GuestCommand implements Callable<Integer> {
             name = "list",
             description = "Show the state and the host of each guest.",
             footer = {"", "Example:", "  lockstep guest list"})
-    static final class ListGuests implements Callable<Integer> {
-        @Mixin
-        private ClusterOption cluster = new ClusterOption();
-
-        @Option(names = "--json", description = JSON)
-        private boolean json;
-
+    static final class ListGuests extends ClientCommand {
         @Override
-        public Integer call() throws IOException, InterruptedException {
-            List<GuestStatus> guests;
-            try (ClusterClient client = cluster.client()) {
-                ClusterStatus status = client.status();
-                if (status.fault() != null) {
-                    System.err.println("lockstep guest list: warning: the list may be out of date: " + status.fault());
-                }
-                guests = status.guests();
-            }
-            if (json) {
-                System.out.println(Json.array()
-                        .addAll(guests.stream().map(RecordJson::tree).toList())
-                        .toPrettyString());
-                return 0;
-            }
-            System.out.println(
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            List<GuestStatus> guests = statusForList(client).guests();
+            StringBuilder text = new StringBuilder(
                     guests.isEmpty()
                             ? "The cluster has no guests; see `lockstep guest add`."
                             : StatusText.guests(guests));
-            guests.forEach(guest -> guest.notes().forEach(note -> System.out.println(guest.name() + ": " + note)));
-            return 0;
+            guests.forEach(guest -> guest.notes().forEach(note -> text.append("\n" + guest.name() + ": " + note)));
+            print(Json.array().addAll(guests.stream().map(RecordJson::tree).toList()), text.toString());
         }
     }
 }
