@@ -11,6 +11,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -171,6 +172,24 @@ public final class ClusterClient implements AutoCloseable {
     /// Removes a host. Unless forced, it is rejected while the host has replicas, which [#drain] moves away.
     public void remove(String host, boolean force) throws IOException, InterruptedException {
         JsonNode _ = execute("cluster-remove", named(host).put("force", force));
+    }
+
+    /// Returns the members of the etcd that `cluster init` has configured; none if the cluster uses another.
+    public List<EtcdMember> etcdMembers() throws IOException, InterruptedException {
+        return etcdCommand("cluster-etcd-members");
+    }
+
+    /// Adds a member for the connected host to etcd, unless it has one that is online or new. Returns all members.
+    public List<EtcdMember> addEtcdMember() throws IOException, InterruptedException {
+        return etcdCommand("cluster-add-etcd");
+    }
+
+    private List<EtcdMember> etcdCommand(String command) throws IOException, InterruptedException {
+        List<EtcdMember> members = new ArrayList<>();
+        for (JsonNode member : execute(command, Json.object())) {
+            members.add(RecordJson.read(member, EtcdMember.class));
+        }
+        return members;
     }
 
     /// Sets how long a host may be away before its replicas are rebuilt.

@@ -2,11 +2,13 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -16,12 +18,15 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
@@ -56,6 +61,7 @@ class ClusterCommandsIT {
     }
 
     @Test
+    @Timeout(value = 10, unit = TimeUnit.MINUTES)
     void a_cluster_is_set_up_used_and_recovered() throws Exception {
         setUp();
         createVolumes();
@@ -64,6 +70,32 @@ class ClusterCommandsIT {
         checkMetrics();
         recoverFromTheLossOfEtcd();
         removeHost();
+        replaceEtcdMember();
+    }
+
+    @Test
+    @SoakOnly
+    @Timeout(value = 10, unit = TimeUnit.MINUTES)
+    void a_reinstalled_host_gets_a_new_etcd_member_and_no_removal_breaks_the_majority() throws Exception {
+        setUp();
+        join("delta");
+        awaitHosts(List.of("alpha", "bravo", "charlie", "delta"));
+        assertRejected("has all its 3 members", setUp("delta", "add-etcd"));
+        kill("charlie");
+        awaitAttention("alpha", "charlie is offline");
+        assertRejected("only while the others are running", run("alpha", "cluster remove bravo --force"));
+
+        Files.move(directory.resolve("charlie"), directory.resolve("charlie.lost"));
+        assertFalse(join("charlie").contains("exec etcd"), "the lost member must not start without its data");
+        awaitAttention("alpha", "etcd on charlie does not respond");
+        setUp("charlie", "add-etcd").expectSuccess();
+        startEtcd("charlie");
+        awaitHosts(List.of("alpha", "bravo", "charlie", "delta"));
+
+        kill("bravo");
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> run("alpha", "cluster remove bravo").expectSuccess());
+        assertRejected("one member", run("alpha", "cluster remove charlie"));
     }
 
     @Test
@@ -96,7 +128,7 @@ class ClusterCommandsIT {
                     .expectSuccess();
             start(host);
         }
-        awaitHosts();
+        awaitHosts(HOSTS);
     }
 
     private void createVolumes() throws IOException {
@@ -172,21 +204,75 @@ class ClusterCommandsIT {
                 .pollInterval(Duration.ofSeconds(1))
                 .untilAsserted(() -> assertEquals(
                         1, json("alpha", "cluster recover").path("volumes").asInt()));
-        awaitHosts();
+        awaitHosts(HOSTS);
         io("charlie", "read -P 8 4M 1M");
     }
 
     private void removeHost() throws IOException {
         assertRejected("--force", run("alpha", "cluster remove charlie"));
         json("alpha", "volume set vm1 --replicas 2");
-        run("alpha", "cluster remove charlie").expectSuccess();
+        assertTrue(
+                run("alpha", "cluster remove charlie").expectSuccess().output().contains("etcd has 2 members"));
         String status = run("alpha", "cluster status --wait").expectSuccess().output();
         assertTrue(status.contains("2 of 2 hosts online, 1 of 1 volumes healthy"), status);
         io("bravo", "read -P 7 1M 1M");
     }
 
+    private void replaceEtcdMember() throws IOException {
+        kill("charlie");
+        join("delta");
+        awaitAttention("delta", "etcd has 2 members");
+        setUp("delta", "add-etcd").expectSuccess();
+        awaitAttention("alpha", "etcd on delta does not respond");
+        // A second run completes one that was interrupted.
+        Files.delete(directory.resolve("delta/cluster.etcd/etcd.env"));
+        setUp("delta", "add-etcd").expectSuccess();
+        startEtcd("delta");
+        awaitHosts(List.of("alpha", "bravo", "delta"));
+
+        // A host whose file lists only the removed member finds the others in its pool.
+        Objects.requireNonNull(services.remove("bravo")).close();
+        Files.writeString(
+                config("bravo"),
+                Files.readString(config("bravo"))
+                        .replaceFirst("etcd://.*", "etcd://%s:%d".formatted(address("charlie"), ETCD_PORT)));
+        startService("bravo");
+        killEtcd("alpha");
+        awaitAttention("bravo", "etcd on alpha does not respond");
+    }
+
+    /// Joins a host with a new invitation, starts its service, and returns the output of `cluster join`.
+    private String join(String host) throws IOException {
+        String invitation = joinCommand(setUp("alpha", "invite"));
+        String output = setUp(host, "%s --name %s --address %s".formatted(invitation, host, address(host)))
+                .expectSuccess()
+                .output();
+        startService(host);
+        return output;
+    }
+
+    private void awaitAttention(String host, String text) {
+        await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(500)).untilAsserted(() -> {
+            String attention = json(host, "cluster status").path("attention").toString();
+            assertTrue(attention.contains(text), attention);
+        });
+    }
+
+    private void kill(String host) {
+        Objects.requireNonNull(services.remove(host)).close();
+        killEtcd(host);
+    }
+
+    private void killEtcd(String host) {
+        Objects.requireNonNull(etcds.remove(host)).destroyForcibly().onExit().join();
+    }
+
     private void start(String host) throws IOException {
         startEtcd(host);
+        startService(host);
+    }
+
+    private void startService(String host) throws IOException {
         Files.writeString(config(host), "heartbeat-timeout = 20\n", StandardOpenOption.APPEND);
         services.put(
                 host,
@@ -204,11 +290,11 @@ class ClusterCommandsIT {
                         directory.resolve(host + "/cluster.etcd/etcd.env").toString()));
     }
 
-    private void awaitHosts() {
-        for (String host : HOSTS) {
+    private void awaitHosts(List<String> hosts) {
+        for (String host : hosts) {
             await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(500)).untilAsserted(() -> {
                 JsonNode status = json(host, "cluster status");
-                assertEquals(HOSTS.size(), status.path("hosts").size(), status::toString);
+                assertEquals(hosts.size(), status.path("hosts").size(), status::toString);
                 assertEquals(0, status.path("attention").size(), status::toString);
             });
         }
@@ -271,6 +357,6 @@ class ClusterCommandsIT {
     }
 
     private String address(String host) {
-        return network + (HOSTS.indexOf(host) + 1);
+        return network + (host.charAt(0) - 'a' + 1);
     }
 }

@@ -29,6 +29,7 @@ import picocli.CommandLine.Parameters;
             ClusterCommand.Drain.class,
             ClusterCommand.Resume.class,
             ClusterCommand.Remove.class,
+            AddEtcdCommand.class,
             ClusterCommand.Configure.class,
             ClusterCommand.Recover.class,
             ServeCommand.class
@@ -45,7 +46,7 @@ public final class ClusterCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: init, join, invite, status, drain, resume, remove, set, recover or serve");
+                "a command is required: init, join, invite, status, drain, resume, remove, add-etcd, set, recover or serve");
     }
 
     @Command(
@@ -183,7 +184,7 @@ public final class ClusterCommand implements Callable<Integer> {
             description = {
                 "Move everything off a host, and remove it from the cluster.",
                 "",
-                "Run it on another host. If it is interrupted, the host stays drained; run it again. It does not change etcd's members."
+                "Run it on another host. If it is interrupted, the host stays drained; run it again. If the cluster was founded with --etcd-hosts, it also removes the host's member of etcd; see `cluster add-etcd`."
             },
             footer = {"", "Example:", "  lockstep cluster remove delta"})
     static final class Remove extends HostCommand {
@@ -198,10 +199,17 @@ public final class ClusterCommand implements Callable<Integer> {
                 client.drain(host, true, false);
                 awaitDrained(client);
             }
+            int before = client.status().fault() == null ? client.etcdMembers().size() : 0;
             client.remove(host, force);
-            print(
-                    Json.object().put("removed", host),
-                    "Removed %s. On that host, run `systemctl disable --now %s`.".formatted(host, SystemServices.UNIT));
+            int after = client.etcdMembers().size();
+            String text = "Removed %s. If that host still exists, run `systemctl disable --now %s%s` on it."
+                    .formatted(host, SystemServices.UNIT, after < before ? " etcd" : "");
+            if (after > 0 && after % 2 == 0) {
+                text +=
+                        "\netcd has %d members left. To replace the removed one, run `lockstep cluster add-etcd` on a further host."
+                                .formatted(after);
+            }
+            print(Json.object().put("removed", host), text);
         }
     }
 

@@ -1,12 +1,12 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.service.ClusterSetup;
 import dev.lockstep.nbd.Address;
@@ -18,9 +18,8 @@ import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
-import java.util.Set;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -36,8 +35,16 @@ final class HostSetup {
     private final Path configFile = ClusterOption.defaultFile();
     private final SetupFiles files = new SetupFiles();
 
-    HostSetup(SetupOptions.Host host) {
+    /// Whether the set-up configures and starts a member of etcd.
+    private final boolean runsEtcd;
+
+    /// @param mayFoundEtcd false if etcd is running and does not await a member on this host
+    HostSetup(SetupOptions.Host host, boolean mayFoundEtcd) {
         this.host = host;
+        // A repeated set-up keeps the member that the host has, which `cluster add-etcd` may have configured.
+        runsEtcd = Files.exists(configFile)
+                ? Files.exists(etcdSettings())
+                : mayFoundEtcd && host.etcdMember().isPresent();
     }
 
     /// Sets the host up, and starts its services if it is packaged.
@@ -45,7 +52,7 @@ final class HostSetup {
     /// @param given the key of the cluster to join; null to found a cluster
     void run(@Nullable ClusterKey given) throws IOException, InterruptedException {
         if (host.isService()) {
-            SystemServices.check(host.etcdMember().isPresent());
+            SystemServices.check(runsEtcd);
         }
         Files.createDirectories(host.directory());
         Path lockFile = host.directory().resolve("cluster.lock");
@@ -68,7 +75,7 @@ final class HostSetup {
         Thread onSignal = Thread.ofPlatform().name("set-up interrupted").unstarted(this::interrupted);
         Runtime.getRuntime().addShutdownHook(onSignal);
         try {
-            writeCredentials(key);
+            writeCredentials(key, isRepeat);
             HostConfig config = host.config();
             if (!isRepeat) {
                 checkPorts();
@@ -106,43 +113,49 @@ final class HostSetup {
     /// Returns the key of an earlier run with the same options.
     private ClusterKey configuredKey(@Nullable ClusterKey given) throws IOException {
         ClusterKey key = ClusterKey.read(host.directory().resolve(ClusterKey.FILE));
-        // The operator may have added lines.
-        Set<String> lines = TextFile.read(configFile).text().lines().collect(Collectors.toSet());
-        if (!host.configText().lines().allMatch(lines::contains)
-                || (given != null && !given.hex().equals(key.hex()))) {
-            throw new IOException(
-                    ("cannot set this host up: %s configures it with another key or other options. Pass the same, or edit"
-                                    + " that file. To leave the cluster, run `lockstep cluster remove`, stop the service, and delete the file")
-                            .formatted(configFile));
+        if (given != null && !given.hex().equals(key.hex())) {
+            throw conflict("another key");
+        }
+        Map<String, List<String>> configured =
+                OptionFile.select(configFile, host.options().keySet());
+        for (Map.Entry<String, String> option : host.options().entrySet()) {
+            // An invitation lists etcd's present members, which the service has learned by itself.
+            boolean mayDiffer =
+                    given != null && host.managed() != null && option.getKey().equals(EtcdOptions.URL);
+            List<String> values = configured.getOrDefault(option.getKey(), List.of());
+            if (!mayDiffer && !values.contains(option.getValue())) {
+                throw conflict(values.isEmpty() ? "no " + option.getKey() : option.getKey() + " " + values.getFirst());
+            }
         }
         return key;
     }
 
-    private void writeCredentials(ClusterKey key) throws IOException {
+    private IOException conflict(String setting) {
+        return new IOException(
+                ("cannot set this host up: %s already configures it, with %s. Pass the same options, or edit"
+                                + " that file. To leave the cluster, run `lockstep cluster remove`, stop the service, and delete the file")
+                        .formatted(configFile, setting));
+    }
+
+    private void writeCredentials(ClusterKey key, boolean isRepeat) throws IOException {
         String group = host.isService() ? SystemServices.USER : null;
         files.writeSecret(host.directory().resolve(ClusterKey.FILE), key.fileText(), group);
         ManagedEtcd managed = host.managed();
         if (managed == null) {
             return;
         }
-        Path directory = host.directory().resolve(ManagedEtcd.DIRECTORY);
+        Path directory = host.directory().resolve(EtcdMember.DIRECTORY);
         EtcdCertificates certificates = new EtcdCertificates(key, host.self().host());
         files.write(directory.resolve("ca-cert.pem"), certificates.authorityCertificate());
         files.write(directory.resolve("client-cert.pem"), certificates.hostCertificate());
         files.writeSecret(directory.resolve("client-key.pem"), certificates.hostKey(), group);
-        if (host.etcdMember().isPresent()) {
-            files.write(directory.resolve("server-cert.pem"), certificates.hostCertificate());
-            files.writeSecret(
-                    directory.resolve("server-key.pem"),
-                    certificates.hostKey(),
-                    host.isService() ? SystemServices.ETCD_GROUP : null);
-            Path data = host.isService() ? SystemServices.ETCD_DATA : directory;
-            files.write(etcdSettings(), managed.settings(host.etcdMember().get(), key, directory, data));
+        if (runsEtcd && !isRepeat) {
+            managed.writeMember(files, host.directory(), key, host.etcdMember().orElseThrow(), null);
         }
     }
 
     private Path etcdSettings() {
-        return host.directory().resolve(ManagedEtcd.DIRECTORY).resolve(ManagedEtcd.SETTINGS);
+        return ManagedEtcd.settingsFile(host.directory());
     }
 
     private void checkPorts() throws IOException {
@@ -151,7 +164,7 @@ final class HostSetup {
                 socket.bind(address.socketAddress());
             } catch (IOException e) {
                 throw new IOException(
-                        "cannot listen on %s: %s; choose another port with --address"
+                        "cannot listen on %s: %s; pass another address or port with --address"
                                 .formatted(address, e.getMessage()),
                         e);
             }
@@ -195,7 +208,7 @@ final class HostSetup {
 
     private void startServices(boolean isRepeat) throws IOException, InterruptedException {
         try {
-            if (host.etcdMember().isPresent()) {
+            if (runsEtcd) {
                 SystemServices.startEtcd(files, etcdSettings());
             }
             SystemServices.start(files, configFile);
@@ -211,7 +224,7 @@ final class HostSetup {
             if (!isRepeat) {
                 SystemServices.stop();
                 files.undo();
-                SystemServices.reload(host.etcdMember().isPresent());
+                SystemServices.reload(runsEtcd);
             }
             throw e;
         }
@@ -224,8 +237,8 @@ final class HostSetup {
         if (!host.isService()) {
             System.out.printf(
                     "Wrote the configuration of %s to %s. To start the host, run:%n", host.name(), host.directory());
-            if (host.etcdMember().isPresent()) {
-                System.out.printf("  (set -a; . %s; exec etcd) &%n", OptionFile.quote(etcdSettings()));
+            if (runsEtcd) {
+                System.out.println("  " + ManagedEtcd.startCommand(host.directory()));
             }
             System.out.printf("  lockstep cluster serve --config %s%n", OptionFile.quote(configFile));
         } else if (needsOthers) {

@@ -2,6 +2,7 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
 import java.io.IOException;
+import java.util.List;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -30,11 +31,11 @@ final class InitCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         SetupOptions.Host host = options.host(null);
-        HostSetup setup = new HostSetup(host);
+        HostSetup setup = new HostSetup(host, true);
         setup.run(null);
         setup.report(host.managed() != null && host.managed().members().size() > 1);
         System.out.println();
-        InviteCommand.print(ClusterOption.readDefault());
+        InviteCommand.print(ClusterOption.readDefault(), List.of());
         return 0;
     }
 }

@@ -1,8 +1,11 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.EtcdMember;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -23,23 +26,34 @@ import picocli.CommandLine.Command;
         footer = {"", "Example:", "  lockstep cluster invite"})
 final class InviteCommand implements Callable<Integer> {
     @Override
-    public Integer call() throws IOException {
-        print(ClusterOption.readDefault());
+    public Integer call() throws IOException, InterruptedException {
+        ServerConfig file = ClusterOption.readDefault();
+        List<EtcdMember> members = List.of();
+        try (ClusterClient client = new ClusterOption().client()) {
+            if (client.status().fault() == null) {
+                members = client.etcdMembers();
+            }
+        } catch (IOException e) {
+            System.err.println("lockstep cluster invite: warning: no host can join until this host's service responds: "
+                    + Failure.sentence(e));
+        }
+        print(file, members);
         return 0;
     }
 
-    static void print(ServerConfig file) throws IOException {
+    /// @param members etcd's present members; none to print the configured ones
+    static void print(ServerConfig file, List<EtcdMember> members) throws IOException {
         List<String> words = new ArrayList<>(List.of(
                 require(file, "--monitor"),
                 "--key",
                 ClusterKey.read(Path.of(require(file, "--tls-psk"))).hex()));
         String certificates = file.get(EtcdOptions.CERTIFICATES);
-        boolean isManaged = certificates != null && Path.of(certificates).endsWith(ManagedEtcd.DIRECTORY);
+        boolean isManaged = ManagedEtcd.isUsedBy(file);
         if (isManaged) {
-            words.addAll(List.of(
-                    "--etcd-hosts",
-                    ManagedEtcd.parse(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""))
-                            .hosts()));
+            ManagedEtcd etcd = members.isEmpty()
+                    ? ManagedEtcd.parse(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""))
+                    : ManagedEtcd.of(members);
+            words.addAll(List.of("--etcd-hosts", etcd.hosts()));
         } else {
             for (String option : List.of(EtcdOptions.URL, EtcdOptions.PASSWORD, EtcdOptions.CERTIFICATES)) {
                 Optional.ofNullable(file.get(option)).ifPresent(value -> words.addAll(List.of(option, value)));
@@ -54,7 +68,7 @@ final class InviteCommand implements Callable<Integer> {
         }
     }
 
-    private static String require(ServerConfig file, String option) throws IOException {
+    static String require(ServerConfig file, String option) throws IOException {
         String value = file.get(option);
         if (value == null) {
             throw new IOException("%s has no '%s' line; add one".formatted(file, option.substring(2)));

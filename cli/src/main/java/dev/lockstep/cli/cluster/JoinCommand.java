@@ -4,6 +4,7 @@ import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.ClientTls;
 import dev.lockstep.qmp.QmpClient;
@@ -62,18 +63,32 @@ final class JoinCommand implements Callable<Integer> {
                                 .text()
                         : keyText);
         SetupOptions.Host host = options.host(monitor);
-        checkName(host, status(monitor, key));
-        HostSetup setup = new HostSetup(host);
+        HostSetup setup;
+        try (ClusterClient client = connect(monitor, key)) {
+            ClusterStatus status = client.status();
+            checkName(host, status);
+            setup = new HostSetup(host, status.fault() != null || awaitsMember(client, host));
+        }
         setup.run(key);
         setup.report(false);
         return 0;
     }
 
-    private static ClusterStatus status(Address.Tcp monitor, ClusterKey key) throws IOException, InterruptedException {
-        try (QmpClient client = QmpClient.connect(
-                monitor, TIMEOUT, ClientTls.required(key.clientCredentials()), new QmpClient.Listener() {})) {
-            return new ClusterClient((command, arguments) -> client.execute(command, arguments, TIMEOUT), client::close)
-                    .status();
+    /// Returns whether etcd has a member on this host that has never started. A reinstalled host needs a new one.
+    private static boolean awaitsMember(ClusterClient client, SetupOptions.Host host)
+            throws IOException, InterruptedException {
+        return host.etcdMember().isPresent()
+                && client.etcdMembers().stream()
+                        .anyMatch(member -> member.state() == EtcdMember.State.NEW
+                                && member.host().equals(host.self().host()));
+    }
+
+    private static ClusterClient connect(Address.Tcp monitor, ClusterKey key) throws IOException, InterruptedException {
+        try {
+            QmpClient client = QmpClient.connect(
+                    monitor, TIMEOUT, ClientTls.required(key.clientCredentials()), new QmpClient.Listener() {});
+            return new ClusterClient(
+                    (command, arguments) -> client.execute(command, arguments, TIMEOUT), client::close);
         } catch (IOException e) {
             boolean isRejected = Stream.<Throwable>iterate(e, Objects::nonNull, Throwable::getCause)
                             .anyMatch(SSLException.class::isInstance)

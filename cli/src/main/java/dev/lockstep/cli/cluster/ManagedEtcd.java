@@ -1,8 +1,11 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.nbd.Address;
+import java.io.IOException;
 import java.nio.file.Path;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -10,17 +13,12 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// An etcd cluster that `cluster init` and `cluster join` configure on some of the hosts.
 ///
 /// @param members the client addresses; the peer port of each member is the next one
 record ManagedEtcd(List<Address.Tcp> members) {
-    /// The name of the directory of the certificates and of etcd's settings, beside the host's configuration.
-    static final String DIRECTORY = "cluster.etcd";
-
-    /// The name of the file with etcd's settings, as environment variables.
-    static final String SETTINGS = "etcd.env";
-
     private static final int CLIENT_PORT = 2379;
 
     /// Parses the value of `--etcd-hosts`.
@@ -32,12 +30,29 @@ record ManagedEtcd(List<Address.Tcp> members) {
         if (members.stream().map(Address.Tcp::host).distinct().count() != members.size()) {
             throw new UsageError("--etcd-hosts names a host twice");
         }
-        if (members.size() % 2 == 0) {
-            throw new UsageError(
-                    "--etcd-hosts has %d addresses, but etcd needs a majority of its members; name 3 or 5 hosts, or 1 for a trial"
-                            .formatted(members.size()));
-        }
         return new ManagedEtcd(members);
+    }
+
+    static ManagedEtcd of(List<EtcdMember> members) {
+        return new ManagedEtcd(members.stream().map(EtcdMember::address).toList());
+    }
+
+    /// Returns whether a host's configuration names such an etcd.
+    static boolean isUsedBy(ServerConfig file) {
+        String certificates = file.get(EtcdOptions.CERTIFICATES);
+        return certificates != null && Path.of(certificates).endsWith(EtcdMember.DIRECTORY);
+    }
+
+    /// Returns the file with a member's settings, as environment variables.
+    ///
+    /// @param directory the directory of the host's configuration
+    static Path settingsFile(Path directory) {
+        return directory.resolve(EtcdMember.DIRECTORY).resolve("etcd.env");
+    }
+
+    /// Returns the shell command that starts a member without systemd.
+    static String startCommand(Path directory) {
+        return "(set -a; . %s; exec etcd) &".formatted(OptionFile.quote(settingsFile(directory)));
     }
 
     /// Returns the value of `--etcd-hosts`.
@@ -57,16 +72,29 @@ record ManagedEtcd(List<Address.Tcp> members) {
         return members.stream().filter(member -> member.host().equals(address)).findFirst();
     }
 
-    /// Returns the settings of one member.
+    /// Writes the certificate and the settings of this host's member.
     ///
-    /// @param certificates the directory of its certificates
-    /// @param data the parent of its data directory
-    String settings(Address.Tcp self, ClusterKey key, Path certificates, Path data) {
-        // A new cluster on the same hosts must not open the data of an earlier one.
+    /// @param directory the directory of the host's configuration
+    /// @param id the ID with which the member was added to a running etcd; null for a founding member
+    void writeMember(SetupFiles files, Path directory, ClusterKey key, Address.Tcp self, @Nullable String id)
+            throws IOException {
+        boolean isService = SystemServices.manages(directory);
+        Path certificates = directory.resolve(EtcdMember.DIRECTORY);
+        EtcdCertificates issuer = new EtcdCertificates(key, self.host());
+        files.write(certificates.resolve("server-cert.pem"), issuer.hostCertificate());
+        files.writeSecret(
+                certificates.resolve("server-key.pem"), issuer.hostKey(), isService ? SystemServices.ETCD_GROUP : null);
+        files.write(
+                settingsFile(directory),
+                settings(self, key, id, certificates, isService ? SystemServices.ETCD_DATA : certificates));
+    }
+
+    private String settings(Address.Tcp self, ClusterKey key, @Nullable String id, Path certificates, Path data) {
+        // A new cluster or a new member must not open the data of an earlier one on the same host.
         String cluster = "lockstep-" + key.fingerprint();
         Map<String, Object> values = new LinkedHashMap<>();
         values.put("NAME", name(self));
-        values.put("DATA_DIR", data.resolve(cluster));
+        values.put("DATA_DIR", data.resolve(id == null ? cluster : cluster + "-" + id));
         values.put("LISTEN_CLIENT_URLS", "https://" + self);
         values.put("ADVERTISE_CLIENT_URLS", "https://" + self);
         values.put("LISTEN_PEER_URLS", peerUrl(self));
@@ -76,6 +104,7 @@ record ManagedEtcd(List<Address.Tcp> members) {
                 members.stream()
                         .map(member -> name(member) + "=" + peerUrl(member))
                         .collect(Collectors.joining(",")));
+        values.put("INITIAL_CLUSTER_STATE", id == null ? "new" : "existing");
         values.put("INITIAL_CLUSTER_TOKEN", cluster);
         values.put("AUTO_COMPACTION_RETENTION", "24h");
         for (String prefix : List.of("", "PEER_")) {
@@ -89,8 +118,8 @@ record ManagedEtcd(List<Address.Tcp> members) {
                 .collect(Collectors.joining());
     }
 
-    private String name(Address.Tcp member) {
-        return "lockstep" + (members.indexOf(member) + 1);
+    private static String name(Address.Tcp member) {
+        return "lockstep-" + member.host();
     }
 
     private static String peerUrl(Address.Tcp member) {

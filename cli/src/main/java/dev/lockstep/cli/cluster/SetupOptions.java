@@ -2,9 +2,9 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.OptionFile;
-import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.SocketAccess;
+import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
@@ -77,10 +77,10 @@ final class SetupOptions {
             Map<String, String> options) {
         /// Returns whether the host runs as the packaged systemd service.
         boolean isService() {
-            return directory.equals(ServerConfig.SYSTEM_DIRECTORY);
+            return SystemServices.manages(directory);
         }
 
-        /// Returns the address of the etcd member that is configured on this host.
+        /// Returns this host's entry in `--etcd-hosts`.
         Optional<Address.Tcp> etcdMember() {
             return managed == null ? Optional.empty() : managed.memberAt(self.host());
         }
@@ -113,6 +113,11 @@ final class SetupOptions {
                     "pass either --etcd-hosts, to configure etcd on three hosts, or --etcd and its options, to use an existing one");
         }
         ManagedEtcd managed = etcdHosts == null ? null : ManagedEtcd.parse(etcdHosts);
+        if (managed != null && other == null && managed.members().size() % 2 == 0) {
+            throw new UsageError(
+                    "--etcd-hosts has %d addresses, but etcd needs a majority of its members; name 3 or 5 hosts, or 1 for a trial"
+                            .formatted(managed.members().size()));
+        }
         Address.Tcp self = self(managed, other);
         Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
         String chosen = name == null ? Files.readString(HOST_NAME).strip().replaceFirst("\\..*", "") : name;
@@ -142,7 +147,7 @@ final class SetupOptions {
             options.put(EtcdOptions.URL, managed.url());
             options.put(
                     EtcdOptions.CERTIFICATES,
-                    directory.resolve(ManagedEtcd.DIRECTORY).toString());
+                    directory.resolve(EtcdMember.DIRECTORY).toString());
         }
         options.put(
                 "--metrics",

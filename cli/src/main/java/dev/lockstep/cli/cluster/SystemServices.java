@@ -1,6 +1,7 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.text.TextFile;
+import dev.lockstep.cli.common.ServerConfig;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.FileSystems;
@@ -24,6 +25,11 @@ final class SystemServices {
     private static final String QEMU_USER = "libvirt-qemu";
 
     private SystemServices() {}
+
+    /// Returns whether the host with this directory of configuration files runs under systemd.
+    static boolean manages(Path directory) {
+        return directory.equals(ServerConfig.SYSTEM_DIRECTORY);
+    }
 
     /// Checks that the services can be set up, and changes nothing.
     static void check(boolean runsEtcd) throws IOException {

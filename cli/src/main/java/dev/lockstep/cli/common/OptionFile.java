@@ -132,7 +132,7 @@ public final class OptionFile {
     /// Returns the values of some options in a file, by option name, and ignores the other options.
     ///
     /// @throws IOException if the file cannot be read, or a line cannot be parsed
-    static Map<String, List<String>> select(Path file, Set<String> names) throws IOException {
+    public static Map<String, List<String>> select(Path file, Set<String> names) throws IOException {
         Map<String, List<String>> values = new HashMap<>();
         for (Line line : statements(file)) {
             try {

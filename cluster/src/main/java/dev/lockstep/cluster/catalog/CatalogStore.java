@@ -385,7 +385,8 @@ public final class CatalogStore implements AutoCloseable {
         return Etcd.decode(range.path("kvs").path(0).path("value"));
     }
 
-    Etcd etcd() {
+    /// Returns the client, which the store closes.
+    public Etcd etcd() {
         return etcd;
     }
 

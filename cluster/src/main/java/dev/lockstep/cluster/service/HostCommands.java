@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -61,12 +62,14 @@ final class HostCommands {
     private final Peers peers;
     private final VolumeWorkers workers;
     private final GuestService guests;
+    private final EtcdMembers etcd;
 
     HostCommands(LocalHost host, Peers peers, VolumeWorkers workers, GuestService guests) {
         this.host = host;
         this.peers = peers;
         this.workers = workers;
         this.guests = guests;
+        etcd = new EtcdMembers(host);
     }
 
     List<Command<?>> commands() {
@@ -90,12 +93,20 @@ final class HostCommands {
                                 () -> setMode(it.name(), HostRecord.Mode.ACTIVE, _ -> {}))),
                 Command.action(
                         "cluster-remove",
-                        "Removes a host from the cluster.",
+                        "Removes a host from the cluster, and its member from the etcd that `cluster init` has configured.",
                         Remove.class,
-                        it -> host.attempt(
-                                "remove the host",
-                                it.name(),
-                                () -> setMode(it.name(), HostRecord.Mode.REMOVED, view -> checkRemoval(view, it)))),
+                        it -> host.attempt("remove the host", it.name(), () -> remove(it))),
+                Command.query(
+                        "cluster-etcd-members",
+                        "Returns the members of the etcd that `cluster init` has configured; none for another etcd.",
+                        _ -> etcdMembers()),
+                Command.query(
+                        "cluster-add-etcd",
+                        "Adds a member for this host to the etcd that `cluster init` has configured, and returns all members. It does not start the member.",
+                        _ -> {
+                            host.attempt("add an etcd member on", host.name(), etcd::add);
+                            return etcdMembers();
+                        }),
                 Command.action("cluster-set", "Changes the cluster's settings.", Settings.class, this::set),
                 new Command<>(
                         "cluster-recover",
@@ -120,8 +131,13 @@ final class HostCommands {
 
     private ClusterStatus status() throws InterruptedException {
         ClusterView view = host.newestView();
-        return new StatusBuilder(view, peers.reports(view), host.config().export())
-                .cluster(host.name(), host.fault(view), guests.status(view));
+        Map<String, HostReport> reports = peers.reports(view);
+        return new StatusBuilder(view, reports, host.config().export())
+                .cluster(host.name(), host.fault(view), guests.status(view), etcd.notes(view, reports.keySet()));
+    }
+
+    private JsonNode etcdMembers() throws IOException, InterruptedException {
+        return Json.array().addAll(etcd.list().stream().map(RecordJson::tree).toList());
     }
 
     /// Returns a host that has not been removed.
@@ -159,6 +175,15 @@ final class HostCommands {
                 throw new IOException(obstacle.get() + ", or pass --force");
             }
         });
+    }
+
+    /// The member of etcd is removed first, because the command can be repeated only while the catalog has the host.
+    private void remove(Remove request) throws IOException, InterruptedException {
+        ClusterView before = host.store().refresh();
+        HostRecord leaving = find(before, request.name());
+        checkRemoval(before, request);
+        etcd.remove(leaving, request.force());
+        setMode(request.name(), HostRecord.Mode.REMOVED, view -> checkRemoval(view, request));
     }
 
     private static void checkRemoval(ClusterView view, Remove request) throws IOException {

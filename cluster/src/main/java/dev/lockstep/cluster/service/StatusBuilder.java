@@ -42,7 +42,7 @@ final class StatusBuilder {
     /// Returns the status of the cluster.
     ///
     /// @param fault why this host can change nothing; null if it can
-    ClusterStatus cluster(String self, @Nullable String fault, List<GuestStatus> guests) {
+    ClusterStatus cluster(String self, @Nullable String fault, List<GuestStatus> guests, List<String> etcdNotes) {
         Catalog catalog = view.catalog();
         List<VolumeStatus> volumes =
                 catalog.volumes().values().stream().map(this::volume).toList();
@@ -53,6 +53,7 @@ final class StatusBuilder {
                 .forEach((key, reason) -> attention.add(
                         "the catalog key %s is invalid (%s); correct it in etcd".formatted(Names.quote(key), reason)));
         catalog.presentHosts().forEach(host -> attention.addAll(hostNotes(host)));
+        attention.addAll(etcdNotes);
         volumes.forEach(volume ->
                 volume.notes().forEach(note -> attention.add("volume %s: %s".formatted(volume.name(), note))));
         guests.forEach(guest ->

@@ -22,9 +22,14 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Base64;
+import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
 import java.util.SortedMap;
+import java.util.StringJoiner;
 import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
@@ -43,7 +48,9 @@ public final class Etcd implements AutoCloseable {
     private static final int OK = 200;
     private static final int FORBIDDEN = 403;
 
-    private final List<Address> members;
+    /// The addresses that [#updateMembers] has set, by the options of the clients that use them.
+    private static final Map<ArbiterOptions, List<Address>> UPDATED_MEMBERS = new ConcurrentHashMap<>();
+
     private final ArbiterOptions options;
 
     /// Limit for one request to one member, from connecting to the last byte of the response.
@@ -57,8 +64,8 @@ public final class Etcd implements AutoCloseable {
 
     private volatile HttpClient http;
 
-    /// Index of the member that responded last.
-    private volatile int preferred;
+    /// The member that responded last.
+    private volatile Address preferred;
 
     /// Set once etcd has denied this user the status of a member, which some versions reserve for root.
     private volatile boolean statusDenied;
@@ -97,8 +104,8 @@ public final class Etcd implements AutoCloseable {
     public Etcd(ArbiterOptions options, Duration timeout) throws IOException {
         this.timeout = timeout;
         this.options = options;
-        this.members = options.members();
-        for (Address member : members) {
+        this.preferred = options.members().getFirst();
+        for (Address member : options.members()) {
             if (options.certificates() != null && !isUriAuthority(member)) {
                 throw new IOException(("cannot verify the TLS certificate of etcd member %s: a host name may contain"
                                 + " only letters, digits, '-' and '.'. Give its IP address or another name in --arbiter")
@@ -123,6 +130,21 @@ public final class Etcd implements AutoCloseable {
     /// failed to respond may still have executed the request.
     public JsonNode call(String method, ObjectNode request) throws IOException, InterruptedException {
         return onAnyMember(member -> body(send(member, method, request)));
+    }
+
+    /// Makes all clients of this process that have these options try other addresses before the configured ones.
+    public static void updateMembers(ArbiterOptions options, List<Address> members) {
+        UPDATED_MEMBERS.put(options, members);
+    }
+
+    /// Returns whether a member responds.
+    public boolean responds(Address member) throws InterruptedException {
+        try {
+            JsonNode _ = status(member);
+            return true;
+        } catch (IOException _) {
+            return false;
+        }
     }
 
     /// Reads all keys with a prefix, linearizably.
@@ -166,7 +188,7 @@ public final class Etcd implements AutoCloseable {
     void watch(String prefix, long firstRevision, WatchResults results) throws IOException, InterruptedException {
         ObjectNode request = Json.object();
         request.set("create_request", prefixRange(prefix).put("start_revision", firstRevision));
-        HttpRequest watch = request(members.get(preferred), "watch", request, token)
+        HttpRequest watch = request(preferred, "watch", request, token)
                 // A member that has lost its leader then ends the stream.
                 .header("Grpc-Metadata-Hasleader", "true")
                 .build();
@@ -228,17 +250,17 @@ public final class Etcd implements AutoCloseable {
     }
 
     private <T> T tryMembers(MemberCall<T> call) throws IOException, InterruptedException {
-        int first = preferred;
-        StringBuilder reasons = new StringBuilder();
-        for (int tried = 0; tried < members.size(); tried++) {
-            int index = (first + tried) % members.size();
+        Set<Address> members = new LinkedHashSet<>(List.of(preferred));
+        members.addAll(UPDATED_MEMBERS.getOrDefault(options, List.of()));
+        members.addAll(options.members());
+        StringJoiner reasons = new StringJoiner("; ");
+        for (Address member : members) {
             try {
-                T result = call.call(members.get(index));
-                preferred = index;
+                T result = call.call(member);
+                preferred = member;
                 return result;
             } catch (IOException | IllegalArgumentException e) {
-                reasons.append(tried == 0 ? "" : "; ")
-                        .append("etcd at %s: %s".formatted(members.get(index), reason(e)));
+                reasons.add("etcd at %s: %s".formatted(member, reason(e)));
             }
         }
         if (options.certificates() != null) {

@@ -1,0 +1,80 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.EtcdMember;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.Callable;
+import picocli.CommandLine.Command;
+
+/// `lockstep cluster add-etcd`.
+@Command(
+        name = "add-etcd",
+        description = {
+            "Run a member of etcd on this host, in place of a lost one.",
+            "",
+            "Run it as root, on a host of a cluster that was founded with --etcd-hosts, after `cluster remove` of the lost host. If this host's own"
+                    + " member does not respond, it is replaced by one with new data. If the command is interrupted, run it again.",
+            "",
+            "If LOCKSTEP_CONFIG_DIR is set, it starts nothing, and prints the command that starts etcd."
+        },
+        footer = {"", "Example:", "  lockstep cluster add-etcd"})
+final class AddEtcdCommand implements Callable<Integer> {
+    private static final Duration START_TIMEOUT = Duration.ofMinutes(1);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        ServerConfig file = ClusterOption.readDefault();
+        Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
+        ClusterKey key = ClusterKey.read(Path.of(InviteCommand.require(file, "--tls-psk")));
+        String self = HostAddress.parse("monitor", InviteCommand.require(file, "--monitor"), 0)
+                .host();
+        boolean isService = SystemServices.manages(directory);
+        if (isService && ManagedEtcd.isUsedBy(file)) {
+            SystemServices.check(true);
+        }
+        try (ClusterClient client = new ClusterOption().client()) {
+            List<EtcdMember> members = client.addEtcdMember();
+            EtcdMember own = memberAt(members, self);
+            if (own.state() == EtcdMember.State.NEW) {
+                SetupFiles files = new SetupFiles();
+                ManagedEtcd.of(members).writeMember(files, directory, key, own.address(), own.id());
+                if (!isService) {
+                    System.out.printf(
+                            "Added the member %s. To start it, run:%n  %s%n",
+                            own.address(), ManagedEtcd.startCommand(directory));
+                    return 0;
+                }
+                SystemServices.startEtcd(files, ManagedEtcd.settingsFile(directory));
+                awaitOnline(client, self);
+            }
+            System.out.printf("This host runs one of etcd's %d members.%n", members.size());
+        }
+        return 0;
+    }
+
+    private static void awaitOnline(ClusterClient client, String self) throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + START_TIMEOUT.toNanos();
+        while (memberAt(client.etcdMembers(), self).state() != EtcdMember.State.ONLINE) {
+            if (System.nanoTime() - deadline > 0) {
+                throw new IOException("etcd has not started on this host; `journalctl -u etcd` shows why."
+                        + " Check that a firewall allows its two ports, and run this command again");
+            }
+            Thread.sleep(POLL_INTERVAL);
+        }
+    }
+
+    private static EtcdMember memberAt(List<EtcdMember> members, String self) throws IOException {
+        return members.stream()
+                .filter(member -> member.host().equals(self))
+                .findFirst()
+                .orElseThrow(() -> new IOException(
+                        "etcd has no member at %s, this host's address; run this command again".formatted(self)));
+    }
+}
