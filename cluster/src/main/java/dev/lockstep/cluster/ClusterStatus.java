@@ -26,6 +26,7 @@ public record ClusterStatus(
     /// The status of a host that has not been removed.
     ///
     /// @param online whether its service responds
+    /// @param mode `active`, `drained`, or `evacuated` if its replicas move away too
     /// @param capacityBytes the configured limit, or else the size of the pool's file system; 0 if unknown
     /// @param freeBytes the free space of the pool's file system; 0 if unknown
     /// @param provisionedBytes the sum of its replicas' sizes

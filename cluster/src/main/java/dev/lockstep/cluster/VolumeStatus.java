@@ -8,7 +8,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param replicas the requested number of replicas
 /// @param inSync how many replicas are online and in sync
-/// @param primary null if there is none
+/// @param health `creating`, `healthy`, `rebuilding`, `degraded` or `unavailable`
+/// @param primary the host of the primary; null if there is none
 /// @param clients the connections on all hosts that respond
 /// @param guest the guest that uses it; null if there is none
 /// @param export its NBD URI on the host that reports

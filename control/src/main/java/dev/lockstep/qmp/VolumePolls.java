@@ -38,11 +38,18 @@ public final class VolumePolls implements CommandHandler {
     }
 
     static void register(QmpServer host, QmpServer.Volumes volumes) {
+        List<Parameter> arguments = List.of(
+                new Parameter(
+                        "add",
+                        Parameter.Type.ARRAY,
+                        true,
+                        "Polls to add or replace: objects with `id`, `volume`, `execute`, `arguments` and `lazy`."),
+                new Parameter("remove", Parameter.Type.ARRAY, true, "The IDs of polls to remove."));
         host.register(
-                COMMAND,
-                List.of(
-                        Parameter.optional("add", Parameter.Type.ARRAY),
-                        Parameter.optional("remove", Parameter.Type.ARRAY)),
+                new CommandType(
+                        COMMAND,
+                        "Runs this connection's polls, each a command for one volume, and returns the outcomes that have changed. Hosts use it as their heartbeat.",
+                        new ArgumentType.Structure(COMMAND + "-arg", arguments, false)),
                 new VolumePolls(volumes));
     }
 

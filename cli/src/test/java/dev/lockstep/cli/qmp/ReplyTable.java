@@ -1,4 +1,4 @@
-package dev.lockstep.repagent;
+package dev.lockstep.cli.qmp;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.qmp.Json;
@@ -111,7 +111,8 @@ final class ReplyTable {
         }
     }
 
-    /// Finds the component of a member. `waiting-bytes` matches `waitingBytes`, and `behind-ms` matches `behindMillis`.
+    /// Finds the component of a member. `waiting-bytes` matches `waitingBytes`, and `behind-ms` matches
+    /// `behindMillis`.
     private static Optional<RecordComponent> component(String key, List<Class<?>> records) {
         String name = key.replace("-ms", "Millis").replace("-", "");
         return records.stream()
@@ -156,7 +157,7 @@ final class ReplyTable {
     private static String source(Class<?> type) {
         String file = "src/main/java/" + type.getName().replace('.', '/') + ".java";
         try {
-            return Files.readString(Stream.of("colo", "repagent")
+            return Files.readString(Stream.of("colo", "repagent", "cluster")
                     .map(module -> Path.of("..", module, file))
                     .filter(Files::exists)
                     .findFirst()

@@ -1,10 +1,16 @@
-package dev.lockstep.repagent;
+package dev.lockstep.cli.qmp;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.colo.PairCommands;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
@@ -20,9 +26,12 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.BiConsumer;
+import java.util.stream.Stream;
 
 /// Collects the description of each reply for `docs/qmp.md`, by command name. It runs the commands of the daemon, the
-/// pair, the hub and the agent. Those of a virtual machine need QEMU, so it uses the records that they return.
+/// pair, the hub and the agent. Those of a virtual machine need QEMU, and those of a cluster etcd, so it uses the
+/// records that they return.
 final class QmpReplies {
     private final Map<String, String> descriptions = new HashMap<>();
 
@@ -88,6 +97,44 @@ final class QmpReplies {
         List.of("vm-switchover", "vm-start", "vm-protect", "vm-unprotect", "vm-set-power")
                 .forEach(name -> replies.descriptions.put(name, ""));
         return replies.descriptions;
+    }
+
+    static Map<String, String> ofCluster() {
+        Map<String, String> replies = new HashMap<>();
+        BiConsumer<String, String> add =
+                (names, reply) -> Stream.of(names.split(" ", -1)).forEach(name -> replies.put(name, reply));
+        add.accept("cluster-drain cluster-resume cluster-remove cluster-set volume-end-import volume-delete", "");
+        add.accept(
+                "volume-status volume-create volume-adopt volume-resize volume-set volume-move",
+                ReplyTable.describe(sample(VolumeStatus.class), List.of(VolumeStatus.class)));
+        add.accept(
+                "guest-start guest-stop guest-migrate",
+                ReplyTable.describe(sample(GuestStatus.class), List.of(GuestStatus.class)));
+        add.accept(
+                "cluster-etcd-members cluster-add-etcd",
+                ReplyTable.describe(Json.array().add(sample(EtcdMember.class)), List.of(EtcdMember.class)));
+        replies.put(
+                "cluster-status",
+                ReplyTable.describe(
+                                sample(ClusterStatus.class).without(List.of("volumes", "guests")),
+                                List.of(ClusterStatus.class))
+                        + "| `volumes` | [object] | Each as the reply of [`volume-adopt`](#volume-adopt). |\n"
+                        + "| `guests` | [object] | Each as the reply of [`guest-migrate`](#guest-migrate). |\n");
+        replies.put(
+                "cluster-recover",
+                ReplyTable.describe(sample(ClusterClient.Recovery.class), List.of(ClusterClient.Recovery.class)));
+        replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
+        replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");
+        replies.put("volume-verify", "Reply: as for [`colo-verify`](#colo-verify).\n");
+        replies.put("query-volumes", "Reply: a list of the replies of [`colo-status`](#colo-status).\n");
+        replies.put(
+                "poll-volumes",
+                "Reply: a list of `id` (int), and either `return` (the poll's reply) or `class` (str) and `desc` (str).\n");
+        return replies;
+    }
+
+    private static ObjectNode sample(Class<? extends Record> type) {
+        return RecordJson.tree((Record) ReplyTable.sample(type));
     }
 
     /// Takes the machine `vm1`, whose agent has the volume `V1`, through a recovery test, a failover and a failback.

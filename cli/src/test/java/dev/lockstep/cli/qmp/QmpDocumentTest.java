@@ -1,14 +1,19 @@
-package dev.lockstep.repagent;
+package dev.lockstep.cli.qmp;
 
 import static java.util.stream.Collectors.joining;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Ports;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.cluster.service.ClusterSetup;
 import dev.lockstep.colo.PairCommands;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.vm.Supervisor;
 import dev.lockstep.colo.vm.VmCommands;
 import dev.lockstep.control.Daemon;
@@ -39,7 +44,7 @@ import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Checks that `docs/qmp.md` matches the commands of the daemon, the pair, the hub and the agent. Run it
+/// Checks that `docs/qmp.md` matches the commands of the daemon, the pair, the cluster, the hub and the agent. Run it
 /// with `-Dlockstep.write=true` to regenerate the page.
 class QmpDocumentTest {
     private static final Path DOCUMENT =
@@ -51,8 +56,8 @@ class QmpDocumentTest {
     private final StringBuilder document = new StringBuilder("""
         # QMP commands
 
-        This page lists the monitor commands of the [daemon](#daemon), a [pair's node](#pair), a [virtual machine](#virtual-machine), the [hub](#hub) and the
-        [agent](#agent). `QmpDocumentTest` generates it from their declarations and their replies. [monitoring.md](monitoring.md#events) lists the events.
+        This page lists the monitor commands of the [daemon](#daemon), a [pair's node](#pair), a [virtual machine](#virtual-machine), a [cluster's host](#cluster),
+        the [hub](#hub) and the [agent](#agent). `QmpDocumentTest` generates it from their declarations and their replies. [monitoring.md](monitoring.md#events) lists the events.
 
         A type in brackets is a list. A command succeeds with `{"return": REPLY}`, or fails with `{"error": {"class": ..., "desc": ...}}`. One of Lockstep's own commands
         returns `{}` unless its reply is described. Later releases may add members to a reply.
@@ -82,6 +87,7 @@ class QmpDocumentTest {
                     "[`lockstep vm`](ft-vm.md) has these commands in addition to those of a pair's node.",
                     vmCommands(),
                     QmpReplies.ofVm()::get);
+            cluster(directory, common);
             hubAndAgent(directory, common);
         }
         if (Boolean.getBoolean("lockstep.write")) {
@@ -103,6 +109,39 @@ class QmpDocumentTest {
             List<CommandType> common = monitor.commands();
             commands.forEach(command -> command.register(monitor));
             return without(common, monitor.commands());
+        }
+    }
+
+    private void cluster(Path directory, List<CommandType> common) throws Exception {
+        HostConfig config = new HostConfig(
+                "alpha",
+                "",
+                directory.resolve("pool"),
+                0,
+                new Address.Unix(directory.resolve("volumes")),
+                new Address.Tcp("127.0.0.1", Ports.free()),
+                new Address.Tcp("127.0.0.1", Ports.free()),
+                null,
+                ArbiterOptions.parse("etcd://127.0.0.1:" + Ports.free(), null, null, null),
+                PairTls.NONE,
+                false,
+                "key",
+                Duration.ofMinutes(1),
+                Duration.ofMinutes(1));
+        ClusterSetup.prepare(config);
+        try (ClusterService service = ClusterService.start(config)) {
+            section(
+                    "Cluster",
+                    """
+                    Each host of a [cluster](cluster.md) accepts these commands on its monitor and, apart from `poll-volumes` and `query-volumes`, on its control socket.
+                    The `lockstep cluster`, `volume` and `guest` commands use them. Commands that begin with `x-host-` are internal, and are not listed.
+
+                    A client of the monitor that passes `"volume": NAME` to `qmp_capabilities` has the commands of that volume's [node](#pair) instead.\
+                    """,
+                    without(common, service.nodeHost().monitor().commands()).stream()
+                            .filter(command -> !command.name().startsWith("x-host-"))
+                            .toList(),
+                    QmpReplies.ofCluster()::get);
         }
     }
 
