@@ -116,7 +116,7 @@ public final class CatalogStore implements AutoCloseable {
 
         @Override
         public void unavailable(String reason) {
-            String next = "etcd is unavailable (%s)".formatted(reason);
+            String next = describeOutage(reason);
             if (!next.equals(outage)) {
                 publish(stored, next);
             }
@@ -171,6 +171,10 @@ public final class CatalogStore implements AutoCloseable {
                     .formatted(stored.version());
         }
         return stored.version() == 0 ? "etcd holds no cluster; run `lockstep cluster init`" : null;
+    }
+
+    private static String describeOutage(String reason) {
+        return "etcd is unavailable (%s); check that a majority of its members is running".formatted(reason);
     }
 
     private static Optional<Membership> membership(String text) {
@@ -240,7 +244,7 @@ public final class CatalogStore implements AutoCloseable {
         try {
             head = value(etcd.call("kv/range", key(CATALOG + Catalog.HEAD)));
         } catch (IOException e) {
-            throw new IOException("etcd is unavailable (%s)".formatted(e.getMessage()), e);
+            throw new IOException(describeOutage(String.valueOf(e.getMessage())), e);
         }
         long version = Catalog.versionOf(head);
         boolean arrived = await(
