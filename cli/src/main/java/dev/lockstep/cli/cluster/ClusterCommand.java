@@ -200,7 +200,16 @@ public final class ClusterCommand implements Callable<Integer> {
                 awaitDrained(client);
             }
             int before = client.status().fault() == null ? client.etcdMembers().size() : 0;
-            client.remove(host, force);
+            try {
+                client.remove(host, force);
+            } catch (IOException e) {
+                throw force
+                        ? e
+                        : new IOException(
+                                "%s. The host stays drained until you run `lockstep cluster resume %s`"
+                                        .formatted(e.getMessage(), host),
+                                e);
+            }
             int after = client.etcdMembers().size();
             String text = "Removed %s. If that host still exists, run `systemctl disable --now %s%s` on it."
                     .formatted(host, SystemServices.UNIT, after < before ? " etcd" : "");
