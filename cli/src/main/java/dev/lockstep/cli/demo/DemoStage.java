@@ -50,7 +50,8 @@ final class DemoStage implements AutoCloseable {
         private Server(Process process, Path errors) {
             this.process = process;
             this.errors = errors;
-            Thread.ofVirtual().name("demo output").start(this::readOutput);
+            // A virtual thread keeps its carrier while it reads a pipe, so a few servers would starve all others.
+            Thread.ofPlatform().daemon().name("demo output").start(this::readOutput);
         }
 
         long pid() {
