@@ -306,7 +306,7 @@
               <arg>--should-stop=ifError=FLOW</arg>
               <arg>-XDaddTypeAnnotationsToSymbol=true</arg>
               <arg>${compiler.checks}</arg>
-              <!-- path: a module of tests alone has no classes folder --><arg>-Xlint:all,-path</arg>
+              <!-- path: a module of tests alone has no classes directory --><arg>-Xlint:all,-path</arg>
               <arg>-Werror</arg>
               <arg>-J${lockstep.jit}</arg>
               <arg>-J-XX:+UseSerialGC</arg>

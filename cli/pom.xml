@@ -31,7 +31,7 @@
     <finalName>lockstep</finalName>
     <plugins>
       <plugin>
-        <!-- The program is a folder: target/lib holds every jar it runs with. -->
+        <!-- The program is a directory: target/lib holds every jar it runs with. -->
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
         <executions>

@@ -13,8 +13,8 @@ class Responder:
     OK = bytes.fromhex("6744669800000000")  # the header of a simple reply
     DATA = bytes.fromhex("668e33ef00010001")  # the header of a structured reply with a single data chunk
 
-    def __init__(self, folder, bytes_exported, at_once):
-        self.socket = os.path.join(folder, f"responder{at_once}.sock")
+    def __init__(self, directory, bytes_exported, at_once):
+        self.socket = os.path.join(directory, f"responder{at_once}.sock")
         self.bytes_exported, self.at_once = bytes_exported, at_once
         self.zeroes = bytes(1 << 20)
 

@@ -78,7 +78,7 @@ download_jdk() (
     *) return 1 ;;
   esac
   url=https://github.com/adoptium/temurin25-binaries/releases/download/jdk-${release/+/%2B}/OpenJDK25U-jdk_${machine}_linux_hotspot_${release/+/_}.tar.gz
-  folder=$HOME/.jdks/temurin-$release
+  directory=$HOME/.jdks/temurin-$release
   if hash curl 2>/dev/null; then
     download=(curl -fL --no-progress-meter -o)
   elif hash wget 2>/dev/null; then
@@ -86,13 +86,13 @@ download_jdk() (
   else
     return 1
   fi
-  say "downloading the JDK Eclipse Temurin $release into $folder"
-  mkdir -p "$HOME/.jdks" && new=$(mktemp -d "$folder.XXXXXX") || return
+  say "downloading the JDK Eclipse Temurin $release into $directory"
+  mkdir -p "$HOME/.jdks" && new=$(mktemp -d "$directory.XXXXXX") || return
   trap 'rm -rf "$new"' EXIT
   "${download[@]}" "$new/archive" "$url" && echo "$sum  $new/archive" | sha256sum --check --quiet &&
     mkdir "$new/jdk" && tar -xzf "$new/archive" -C "$new/jdk" --strip-components=1 && "$new/jdk/bin/java" --version || return
   # A concurrent run may have installed it already.
-  mv -T "$new/jdk" "$folder" 2>/dev/null || [ -d "$folder" ]
+  mv -T "$new/jdk" "$directory" 2>/dev/null || [ -d "$directory" ]
 )
 
 # Sets `maven` to a Maven that runs on `jdk`. Prefers an installed Maven 3.8 or 3.9, which has the user's mirror and proxy settings and needs no

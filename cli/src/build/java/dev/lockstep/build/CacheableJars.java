@@ -53,7 +53,7 @@ final class CacheableJars {
                 ClassFile.ClassHierarchyResolverOption.of(ClassHierarchyResolver.ofResourceParsing(jar)));
     }
 
-    /// Upgrades the jars of a folder.
+    /// Upgrades the jars of a directory.
     public static void main(String[] arguments) throws IOException {
         try (DirectoryStream<Path> jars = Files.newDirectoryStream(Path.of(arguments[0]), "*.jar")) {
             for (Path jar : jars) {

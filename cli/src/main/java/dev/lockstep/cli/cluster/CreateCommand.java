@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
@@ -38,7 +39,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep volume create vm2 20G --from debian.qcow2 --replicas 2"
         })
 final class CreateCommand extends VolumeCommand.Named {
-    private static final int SECTOR_BYTES = 512;
+    
     private static final Duration PROGRESS_INTERVAL = Duration.ofSeconds(1);
 
     @Parameters(

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -27,7 +28,7 @@ public record VolumeRecord(
         @Nullable Origin origin,
         @Nullable String membershipId) {
     public static final int REPLICAS_MAX = 5;
-    private static final int SECTOR_BYTES = 512;
+    
 
     /// The command that is creating a volume. If it ends early, the volume is deleted.
     ///
