@@ -1,5 +1,13 @@
 package dev.lockstep.it;
 
+import java.util.concurrent.Future;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Callable;
+import java.util.Optional;
+import java.util.List;
+import java.util.ArrayList;
+import dev.lockstep.colo.machine.Membership;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -74,6 +82,34 @@ class EtcdFaultsIT {
         etcd.restart();
         awaitEtcd();
         secondary.grant(SECONDARY);
+    }
+
+    @Test
+    void simultaneous_changes_of_many_records_share_revisions_and_each_has_one_winner() throws Exception {
+        int volumes = 80;
+        List<Callable<Optional<Membership>>> claims = new ArrayList<>();
+        for (int volume = 0; volume < volumes; volume++) {
+            Identity history = Identity.first(new Nonce(7, volume));
+            assertEquals(Optional.of(record(1, "A")), primary.replace(history, Optional.empty(), record(1, "A")));
+            claims.add(() -> primary.replace(history, Optional.of(record(1, "A")), record(2, "A")));
+            claims.add(() -> secondary.replace(history, Optional.of(record(1, "A")), record(2, "B")));
+        }
+        long before = revision();
+        try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+            List<Future<Optional<Membership>>> outcomes = threads.invokeAll(claims);
+            for (int volume = 0; volume < volumes; volume++) {
+                Optional<Membership> stored = primary.membership(new Nonce(7, volume));
+                assertEquals(2, stored.orElseThrow().version());
+                assertEquals(stored, outcomes.get(2 * volume).get());
+                assertEquals(stored, outcomes.get(2 * volume + 1).get());
+            }
+        }
+        assertTrue(revision() - before < volumes);
+    }
+
+    private static Membership record(int version, String primary) {
+        return Membership.parse(
+                "1 %d %s in-sync=A,B newcomers= min=0 writers= members=A,a:1,a:2;B,b:1,b:2".formatted(version, primary));
     }
 
     @Test

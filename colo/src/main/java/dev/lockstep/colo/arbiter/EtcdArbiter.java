@@ -121,8 +121,7 @@ public final class EtcdArbiter implements Arbiter {
                     .put("key", granted)
                     .put("value", PairKeys.encode(Claim.closingGrant(history)));
         }
-        return etcd.call("kv/txn", transaction).path("succeeded").asBoolean()
-                ? Optional.of(next)
+        return shared.transactions.run(history.pair(), transaction) ? Optional.of(next)
                 : membership(history.pair());
     }
 
