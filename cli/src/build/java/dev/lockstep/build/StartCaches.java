@@ -17,10 +17,10 @@ import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import java.util.stream.Collectors;
-import java.util.stream.Stream;
+import java.util.regex.Pattern;
 
 /// Builds the AOT caches that shorten start-up.
 ///
@@ -39,6 +39,7 @@ final class StartCaches {
 
     private static final long POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
 
+    private static final Pattern PLACEHOLDER = Pattern.compile("@[a-z.]+");
     private static final String LOOPBACK = "127.0.0.1";
     private static final String DISK = "nbd+unix:///?socket=socket";
 
@@ -90,7 +91,14 @@ final class StartCaches {
                     + " --device virtio-blk,id=guest,drive=base"
                     + " --nbd-server addr.type=unix,addr.path=served --export nbd,id=disk,node-name=base";
 
+    /// A host of a cluster whose etcd does not run. It answers queries.
+    private static final String HOST = "cluster serve --name host --pool . --tls-psk keys --listen @host.nbd --monitor @host.qmp"
+            + " --export unix:host.export --control unix:host.control --etcd etcd://@etcd";
+
     private static final List<String> MONITOR = List.of(
+            "volume list --monitor unix:host.control",
+            "volume list --json --monitor unix:host.control",
+            "guest list --monitor unix:host.control",
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=base snapshot-file=mid snapshot-node-name=mid",
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=mid snapshot-file=top snapshot-node-name=top",
             "ctl --monitor unix:qmp block-commit job-id=job device=top top-node=mid",
@@ -136,28 +144,31 @@ final class StartCaches {
         makeDisk("b");
         makeDisk("base");
         makeKey();
-        choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp");
+        choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp", "@host.nbd", "@host.qmp", "@etcd");
         Process daemon = start("daemon", List.of(DAEMON));
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
         Process node = start("pair", List.of(NODE.formatted("a", "b")));
         Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
+        Process host = launch("host", List.of("-XX:TieredStopAtLevel=1"), List.of(HOST));
         if (listens(server, "socket")) {
             Process images = start("images", IMAGES);
             keep("tools", start("tools", TOOLS));
             keep("images", images);
         }
         server.destroy();
-        if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp")) {
+        if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp") && listens(host, "host.control")) {
             await(launch("roles", List.of("-XX:TieredStopAtLevel=1"), ROLE_CHANGES));
             keep("monitor", start("monitor", MONITOR));
         }
         node.destroy();
         peer.destroy();
         daemon.destroy();
+        host.destroy();
         keep("daemon", daemon);
         keep("nbd", server);
         keep("pair", node);
         await(peer);
+        await(host);
     }
 
     /// Removes the old caches first. The JVM does not detect a cache built from other jars of the
@@ -197,7 +208,7 @@ final class StartCaches {
     }
 
     private String withAddresses(String command) {
-        return Stream.of(command.split(" ")).map(word -> addresses.getOrDefault(word, word)).collect(Collectors.joining(" "));
+        return PLACEHOLDER.matcher(command).replaceAll(name -> Objects.requireNonNull(addresses.get(name.group())));
     }
 
     /// Polls for a server's socket.
