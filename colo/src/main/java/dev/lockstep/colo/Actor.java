@@ -105,8 +105,8 @@ public final class Actor implements AutoCloseable {
     private static final String STOPPED = "this node has stopped";
     private static final SecureRandom RANDOM = new SecureRandom();
 
-    /// The executor receives a state at least this often.
-    private static final long ROUTINE_NANOS_MAX = 10 * Timing.TICK_NANOS;
+    /// The executor receives a state at least once in so many heartbeat intervals.
+    private static final int ROUTINE_HEARTBEATS_MAX = 10;
 
     /// How long [#close] waits for a store in progress.
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
@@ -136,7 +136,10 @@ public final class Actor implements AutoCloseable {
     private long tickNanos;
 
     /// When the executor last received a state. Used only on the actor's thread.
-    private long appliedNanos = System.nanoTime() - ROUTINE_NANOS_MAX;
+    private long appliedNanos = System.nanoTime() - ROUTINE_HEARTBEATS_MAX * Timing.HEARTBEAT_NANOS_MAX;
+
+    /// The time before which the clock's ticks are skipped.
+    private volatile long nextClockNanos = System.nanoTime();
 
     private volatile ReplicaState node;
     private volatile @Nullable String failure;
@@ -304,7 +307,7 @@ public final class Actor implements AutoCloseable {
     }
 
     private void requestTick() {
-        if (!tickDue.getAndSet(true)) {
+        if (System.nanoTime() - nextClockNanos >= 0 && !tickDue.getAndSet(true)) {
             submit(() -> {});
         }
     }
@@ -364,7 +367,10 @@ public final class Actor implements AutoCloseable {
     private void step(Event event) {
         long now = System.nanoTime();
         Step step = Machine.step(node, event, new StepInput(now, ActorThreads.nonce()));
-        if (isRoutine(event, step) && now - appliedNanos < ROUTINE_NANOS_MAX) {
+        boolean routine = isRoutine(event, step);
+        nextClockNanos = routine ? step.node().nextClockNanos() : now;
+        if (routine
+                && now - appliedNanos < ROUTINE_HEARTBEATS_MAX * node.settings().heartbeatNanos()) {
             node = step.node();
             steps.signal();
         } else {

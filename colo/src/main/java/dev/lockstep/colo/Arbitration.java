@@ -24,6 +24,9 @@ final class Arbitration implements AutoCloseable {
 
     private static final long RENEWAL_NANOS = TimeUnit.SECONDS.toNanos(Arbiter.LEASE_SECONDS) / 3;
 
+    /// A member holds no lease, and reads its record once in so many heartbeat intervals.
+    private static final int POLL_HEARTBEATS = 5;
+
     private static final String CONSEQUENCE = "; meanwhile neither node can continue without its peer automatically";
 
     /// After this many polls without a lease, a secondary that is in sync reports that it is missing.
@@ -140,7 +143,9 @@ final class Arbitration implements AutoCloseable {
                 return;
             }
             // All nodes of a process wake together, which costs less than one after the other.
-            LockSupport.parkNanos(RENEWAL_NANOS - Math.floorMod(System.nanoTime(), RENEWAL_NANOS));
+            long interval =
+                    node.hasMembers() ? POLL_HEARTBEATS * node.settings().heartbeatNanos() : RENEWAL_NANOS;
+            LockSupport.parkNanos(interval - Math.floorMod(System.nanoTime(), interval));
         }
     }
 

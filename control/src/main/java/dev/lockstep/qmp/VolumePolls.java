@@ -14,17 +14,17 @@ import org.jspecify.annotations.Nullable;
 
 /// The command with which another host polls many volumes in one exchange.
 ///
-/// The client adds and removes polls, each a command for one volume, which must not block. Every exchange runs the
-/// polls of its connection, and returns only the outcomes that have changed. An idle exchange therefore has the same
-/// size for any number of volumes.
+/// The client adds and removes polls, each a command for one volume, which must not block. An exchange returns only
+/// the outcomes that have changed, so an idle one has the same size for any number of volumes. A complete exchange runs
+/// the polls of its connection; a partial one runs only those that are new or whose volume has changed.
 ///
 /// @hidden
 public final class VolumePolls implements CommandHandler {
-    /// The command. `add` lists objects with `id`, `volume`, `execute`, `arguments` and `lazy`; `remove` lists IDs.
-    /// The reply lists objects with `id`, and either `return`, or `class` and `desc`.
+    /// The command. `add` lists objects with `id`, `volume`, `execute`, `arguments` and `lazy`; `remove` lists IDs;
+    /// `partial` is a Boolean. The reply lists objects with `id`, and either `return`, or `class` and `desc`.
     public static final String COMMAND = "poll-volumes";
 
-    /// A lazy poll runs at every so many exchanges, and after [QmpServer#markChanged].
+    /// A lazy poll runs at every so many complete exchanges, and after [QmpServer#markChanged].
     private static final int LAZY_EXCHANGES = 10;
 
     /// Bounds the memory of one connection.
@@ -44,7 +44,12 @@ public final class VolumePolls implements CommandHandler {
                         Parameter.Type.ARRAY,
                         true,
                         "Polls to add or replace: objects with `id`, `volume`, `execute`, `arguments` and `lazy`."),
-                new Parameter("remove", Parameter.Type.ARRAY, true, "The IDs of polls to remove."));
+                new Parameter("remove", Parameter.Type.ARRAY, true, "The IDs of polls to remove."),
+                new Parameter(
+                        "partial",
+                        Parameter.Type.BOOLEAN,
+                        true,
+                        "Whether to run only the polls that are new or whose volume has changed."));
         host.register(
                 new CommandType(
                         COMMAND,
@@ -83,9 +88,10 @@ public final class VolumePolls implements CommandHandler {
                             added.path("lazy").asBoolean());
         }
 
+        boolean partial = arguments.json().path("partial").asBoolean();
         ArrayNode changed = Json.array();
         for (Map.Entry<Long, Poll> poll : polls.entrySet()) {
-            ObjectNode outcome = poll.getValue().runAndCompare();
+            ObjectNode outcome = poll.getValue().runAndCompare(partial);
             if (outcome != null) {
                 changed.addObject().put("id", poll.getKey()).setAll(outcome);
             }
@@ -122,12 +128,9 @@ public final class VolumePolls implements CommandHandler {
 
         /// Runs the command, and returns its outcome; null if that is unchanged.
         @Nullable
-        ObjectNode runAndCompare() throws InterruptedException {
-            if (lazy
-                    && last != null
-                    && monitor != null
-                    && monitor.changes() == changesSeen
-                    && ++skipped < LAZY_EXCHANGES) {
+        ObjectNode runAndCompare(boolean partial) throws InterruptedException {
+            boolean unchanged = last != null && monitor != null && monitor.changes() == changesSeen;
+            if (unchanged && (partial || (lazy && ++skipped < LAZY_EXCHANGES))) {
                 return null;
             }
             skipped = 0;

@@ -61,6 +61,16 @@ final class VolumePollsTest {
     }
 
     @Test
+    void a_partial_exchange_runs_only_the_polls_of_changed_volumes() throws Exception {
+        String _ = add(false);
+        value.set(1);
+        assertEquals("[]", exchange("{'partial':true}"));
+        assertEquals(1, runs.get());
+        volume.markChanged();
+        assertEquals("[{'id':7,'return':{'value':1}}]", exchange("{'partial':true}"));
+    }
+
+    @Test
     void a_lazy_poll_runs_after_a_change_is_marked() throws Exception {
         String _ = add(true);
         value.set(1);

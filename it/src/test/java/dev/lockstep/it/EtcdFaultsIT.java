@@ -1,13 +1,5 @@
 package dev.lockstep.it;
 
-import java.util.concurrent.Future;
-import java.util.concurrent.Executors;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Callable;
-import java.util.Optional;
-import java.util.List;
-import java.util.ArrayList;
-import dev.lockstep.colo.machine.Membership;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -20,6 +12,7 @@ import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Terms;
 import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.qmp.Json;
@@ -30,6 +23,13 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -108,8 +108,8 @@ class EtcdFaultsIT {
     }
 
     private static Membership record(int version, String primary) {
-        return Membership.parse(
-                "1 %d %s in-sync=A,B newcomers= min=0 writers= members=A,a:1,a:2;B,b:1,b:2".formatted(version, primary));
+        return Membership.parse("1 %d %s in-sync=A,B newcomers= min=0 writers= members=A,a:1,a:2;B,b:1,b:2"
+                .formatted(version, primary));
     }
 
     @Test

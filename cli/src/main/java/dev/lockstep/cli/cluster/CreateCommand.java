@@ -1,6 +1,7 @@
 package dev.lockstep.cli.cluster;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
@@ -39,7 +40,7 @@ import picocli.CommandLine.Parameters;
             "  lockstep volume create vm2 20G --from debian.qcow2 --replicas 2"
         })
 final class CreateCommand extends VolumeCommand.Named {
-    
+
     private static final Duration PROGRESS_INTERVAL = Duration.ofSeconds(1);
 
     @Parameters(

@@ -19,6 +19,7 @@ public final class HostLease {
     /// The ID of the lease; 0 if there is none.
     private long id;
 
+    private long renewedNanos;
     private @Nullable Presence published;
 
     public HostLease(CatalogStore store, String host, Duration timeToLive) {
@@ -27,8 +28,15 @@ public final class HostLease {
         this.timeToLive = timeToLive;
     }
 
-    /// Renews the lease, or obtains a new one. It writes a revision only if etcd does not have this presence.
+    /// Renews the lease after a third of its time, or obtains a new one. It writes a revision only if etcd does not
+    /// have this presence.
     public void renew(Presence presence) throws IOException, InterruptedException {
+        boolean isPublished = presence.equals(published)
+                && presence.equals(store.view().online().get(host));
+        long now = System.nanoTime();
+        if (id != 0 && isPublished && now - renewedNanos < timeToLive.toNanos() / 3) {
+            return;
+        }
         Etcd etcd = store.etcd();
         if (id == 0
                 || etcd.call("lease/keepalive", lease())
@@ -41,8 +49,8 @@ public final class HostLease {
                     .path("ID")
                     .asLong();
         }
-        if (!presence.equals(published)
-                || !presence.equals(store.view().online().get(host))) {
+        renewedNanos = now;
+        if (published == null || !isPublished) {
             JsonNode _ = etcd.call(
                     "kv/put",
                     CatalogStore.key(CatalogStore.ONLINE + host)

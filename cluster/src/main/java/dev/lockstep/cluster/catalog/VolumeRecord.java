@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.catalog;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -28,7 +29,6 @@ public record VolumeRecord(
         @Nullable Origin origin,
         @Nullable String membershipId) {
     public static final int REPLICAS_MAX = 5;
-    
 
     /// The command that is creating a volume. If it ends early, the volume is deleted.
     ///

@@ -37,7 +37,7 @@ final class VolumeWorker {
 
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 
-    private static final Duration SETTLED_INTERVAL = Duration.ofSeconds(5);
+    private static final Duration SETTLED_INTERVAL = Duration.ofSeconds(30);
     private static final Duration STEP_INTERVAL = Duration.ofMillis(10);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
@@ -166,10 +166,15 @@ final class VolumeWorker {
 
     /// Whether only a change of the view, which wakes the worker, or a failure of the replica can cause work.
     private boolean isSettled(ClusterView view, VolumeRecord volume, NodeFacts facts) {
+        Membership membership = facts.membership();
         return view.mode(host.name()) == HostRecord.Mode.ACTIVE
                 && volume.surplus().isEmpty()
                 && facts.sizeBytes() >= volume.sizeBytes()
-                && facts.membership().inSync().equals(Set.copyOf(volume.hosts()));
+                && membership.inSync().contains(host.name())
+                && facts.primary() == membership.primary().equals(host.name())
+                && view.online().containsKey(membership.primary())
+                && membership.members().size() == volume.hosts().size()
+                && volume.hosts().stream().allMatch(it -> membership.member(it).isPresent());
     }
 
     /// Promotes the first primary of a new volume, and records the ID of its membership record.

@@ -121,8 +121,7 @@ public final class EtcdArbiter implements Arbiter {
                     .put("key", granted)
                     .put("value", PairKeys.encode(Claim.closingGrant(history)));
         }
-        return shared.transactions.run(history.pair(), transaction) ? Optional.of(next)
-                : membership(history.pair());
+        return shared.transactions.run(history.pair(), transaction) ? Optional.of(next) : membership(history.pair());
     }
 
     private void require(Claim claim, View view) throws Refusal {

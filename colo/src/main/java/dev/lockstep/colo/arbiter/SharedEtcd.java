@@ -31,7 +31,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
     private static final Map<ArbiterOptions, SharedEtcd> CLIENTS = new HashMap<>();
 
     final Etcd etcd;
-final TransactionBatcher transactions;
+    final TransactionBatcher transactions;
     private final ArbiterOptions options;
     private final AtomicInteger users = new AtomicInteger();
     private @Nullable EtcdMirror mirror;
@@ -55,7 +55,7 @@ final TransactionBatcher transactions;
     private SharedEtcd(ArbiterOptions options) throws IOException {
         this.options = options;
         etcd = new Etcd(options);
-transactions = new TransactionBatcher(etcd);
+        transactions = new TransactionBatcher(etcd);
     }
 
     /// Returns the client for these options. The caller calls [#release] once.

@@ -26,8 +26,12 @@ final class TransactionBatcher {
     private static final class Pending {
         final Nonce volume;
         final ObjectNode transaction;
-        @Nullable JsonNode response;
-        @Nullable Exception failure;
+
+        @Nullable
+        JsonNode response;
+
+        @Nullable
+        Exception failure;
 
         Pending(Nonce volume, ObjectNode transaction) {
             this.volume = volume;
@@ -75,7 +79,8 @@ final class TransactionBatcher {
         try {
             JsonNode responses = etcd.call("kv/txn", request).path("responses");
             if (responses.size() != batch.size()) {
-                throw new IOException("etcd returned %d results for %d transactions".formatted(responses.size(), batch.size()));
+                throw new IOException(
+                        "etcd returned %d results for %d transactions".formatted(responses.size(), batch.size()));
             }
             Iterator<JsonNode> results = responses.iterator();
             batch.values().forEach(it -> it.response = results.next().path("response_txn"));

@@ -59,26 +59,35 @@ final class Heartbeat implements AutoCloseable {
     }
 
     /// Begins to send the heartbeats of a session. It is called once.
-    void begin(Nonce begun) {
+    ///
+    /// @param intervalNanos the interval on a [HostLink]
+    void begin(Nonce begun, long intervalNanos) {
         session = begun;
         QmpClient own = client;
         stop = own == null
-                ? HostLink.poll(peer, LinkProtocol.TICK, new OnHostLink(begun))::close
+                ? HostLink.poll(peer, LinkProtocol.TICK, new OnHostLink(begun, intervalNanos))::close
                 : Thread.ofPlatform().daemon().name("colo-heartbeat").start(() -> run(own, begun))::interrupt;
     }
 
     private final class OnHostLink implements HostLink.Listener {
         private final Nonce ticking;
         private final ObjectNode arguments;
+        private final long intervalNanos;
 
-        OnHostLink(Nonce ticking) {
+        OnHostLink(Nonce ticking, long intervalNanos) {
             this.ticking = ticking;
+            this.intervalNanos = intervalNanos;
             arguments = LinkProtocol.tick(ticking);
         }
 
         @Override
         public ObjectNode arguments() {
             return arguments;
+        }
+
+        @Override
+        public long intervalNanos() {
+            return intervalNanos;
         }
 
         @Override

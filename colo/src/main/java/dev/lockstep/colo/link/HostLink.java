@@ -18,18 +18,21 @@ import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
+import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The one connection over which this process polls all volumes of another host, with one exchange per tick.
+/// The one connection over which this process polls all volumes of another host together.
 ///
 /// The polls are heartbeats, which confirm their sessions individually, and the queries of forwarders. The link has
 /// a platform thread, so that a busy guest does not delay it. It reconnects by itself, and ends with its last poll.
@@ -41,13 +44,24 @@ public final class HostLink {
         /// Returns the arguments of the command. They are sent again when another object is returned.
         ObjectNode arguments();
 
+        /// Returns how often the command must run.
+        default long intervalNanos() {
+            return Timing.HEARTBEAT_NANOS_MAX;
+        }
+
+        /// Returns how soon the command must run after a change of the volume.
+        default long delayNanos() {
+            return intervalNanos();
+        }
+
         /// Whether the command need only run after a change of the volume, and otherwise every few seconds. A lazy
         /// poll receives only changes.
         default boolean isLazy() {
             return false;
         }
 
-        /// Receives the return value after every exchange, as the same object while it is unchanged.
+        /// Receives the return value after every complete exchange and after a change, as the same object while it is
+        /// unchanged.
         ///
         /// @param sentNanos a time before the command ran
         /// @throws IOException if the value is malformed, which is passed to [#failed]
@@ -69,7 +83,10 @@ public final class HostLink {
     /// The time-out of an attempt to connect, and of an exchange.
     private static final Duration TIMEOUT = Duration.ofSeconds(3);
 
-    /// The shortest interval between two exchanges.
+    /// An exchange that takes this long shows that the host is unreachable, for now.
+    private static final long SILENCE_NANOS = TIMEOUT.toNanos() / 2;
+
+    /// The shortest interval between two exchanges. A lost host is tried once in a tick.
     private static final long INTERVAL_MIN_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
 
     /// Keeps a command below the size limit of a monitor.
@@ -85,11 +102,22 @@ public final class HostLink {
     private final Set<Poll> polls = ConcurrentHashMap.newKeySet();
     private final Thread thread;
 
-    /// The time from the start of the last exchange to the start of the next.
-    private final AtomicLong intervalNanos = new AtomicLong();
+    /// Whether the next exchange is due at once.
+    private final AtomicBoolean hurried = new AtomicBoolean();
+
+    /// Why the last exchange has failed; null if it has succeeded, or if no host has answered yet.
+    private volatile @Nullable String fault;
+
+    /// When the exchange in progress began; empty between exchanges, and until a host has answered.
+    private volatile OptionalLong askedNanos = OptionalLong.empty();
 
     // Used only by the link's thread.
+    private boolean answered;
+
     private @Nullable QmpClient client;
+
+    /// When the last complete exchange began.
+    private long completeNanos = System.nanoTime();
 
     /// The polls that the host may know on the current connection, by ID.
     private final Map<Long, Poll> announced = new HashMap<>();
@@ -102,7 +130,7 @@ public final class HostLink {
                 .unstarted(this::run);
     }
 
-    /// Runs a command on the monitor of a peer's volume at every tick, until the poll is closed. It does not block.
+    /// Runs a command on the monitor of a peer's volume again and again, until the poll is closed. It does not block.
     public static Poll poll(Peer peer, String command, Listener listener) {
         AtomicReference<@Nullable Poll> added = new AtomicReference<>();
         HostLink link = LINKS.compute(new Destination(peer.monitor(), peer.tls()), (destination, known) -> {
@@ -115,8 +143,24 @@ public final class HostLink {
             }
             return used;
         });
-        link.hurry(0);
+        link.hurry();
         return Objects.requireNonNull(added.get());
+    }
+
+    /// Rejects a host that this process cannot reach at present, so that its volumes do not each try to connect.
+    static void requireReachable(Peer peer) throws IOException {
+        HostLink link = LINKS.get(new Destination(peer.monitor(), peer.tls()));
+        if (link == null) {
+            return;
+        }
+        String reason = link.fault;
+        if (reason != null) {
+            link.hurry();
+            throw new IOException(reason);
+        }
+        if (link.askedNanos.stream().anyMatch(asked -> System.nanoTime() - asked > SILENCE_NANOS)) {
+            throw new IOException(peer.monitor() + " does not respond");
+        }
     }
 
     /// A command that is repeated.
@@ -125,6 +169,7 @@ public final class HostLink {
         private final String volume;
         private final String command;
         private final Listener listener;
+        private final AtomicBoolean requested = new AtomicBoolean();
 
         // Used only by the link's thread.
         /// The arguments that the host has; null if they must be sent.
@@ -140,22 +185,23 @@ public final class HostLink {
             this.listener = listener;
         }
 
-        /// Lets the next exchange begin at most this long after the last one.
-        public void hurry(long nanos) {
-            HostLink.this.hurry(nanos);
+        /// Runs the command at once, and reports its outcome even if that is unchanged.
+        public void runSoon() {
+            requested.set(true);
+            hurry();
         }
 
         /// Ends the poll without waiting. Its listener may receive one more outcome.
         @Override
         public void close() {
             if (polls.remove(this)) {
-                hurry(0);
+                hurry();
             }
         }
     }
 
-    private void hurry(long nanos) {
-        if (intervalNanos.getAndAccumulate(nanos, Math::min) > nanos) {
+    private void hurry() {
+        if (!hurried.getAndSet(true)) {
             LockSupport.unpark(thread);
         }
     }
@@ -164,9 +210,16 @@ public final class HostLink {
         try {
             while (LINKS.compute(destination, (_, _) -> polls.isEmpty() ? null : this) != null) {
                 long begin = System.nanoTime();
-                intervalNanos.set(Timing.TICK_NANOS);
-                exchange(List.copyOf(polls), begin);
-                for (long left = pauseNanos(begin); left > 0; left = pauseNanos(begin)) {
+                hurried.set(false);
+                List<Poll> current = List.copyOf(polls);
+                long interval = shortest(current, Listener::intervalNanos);
+                boolean partial = begin - completeNanos < interval;
+                completeNanos = partial ? completeNanos : begin;
+                askedNanos = answered ? OptionalLong.of(begin) : OptionalLong.empty();
+                exchange(current, begin, partial);
+                askedNanos = OptionalLong.empty();
+                long due = begin + Math.min(completeNanos + interval - begin, shortest(current, Listener::delayNanos));
+                for (long left = pauseNanos(begin, due); left > 0; left = pauseNanos(begin, due)) {
                     LockSupport.parkNanos(this, left);
                 }
             }
@@ -175,14 +228,25 @@ public final class HostLink {
         }
     }
 
-    private long pauseNanos(long begin) {
-        return begin + Math.max(INTERVAL_MIN_NANOS, intervalNanos.get()) - System.nanoTime();
+    private static long shortest(List<Poll> current, ToLongFunction<Listener> nanos) {
+        long shortest = Timing.HEARTBEAT_NANOS_MAX;
+        for (Poll poll : current) {
+            shortest = Math.min(shortest, nanos.applyAsLong(poll.listener));
+        }
+        return shortest;
     }
 
-    private void exchange(List<Poll> current, long begin) {
+    private long pauseNanos(long begin, long due) {
+        long least = client == null ? Timing.TICK_NANOS : INTERVAL_MIN_NANOS;
+        return begin + Math.max(least, hurried.get() ? 0 : due - begin) - System.nanoTime();
+    }
+
+    private void exchange(List<Poll> current, long begin, boolean partial) {
         try {
             QmpClient connection = connect();
             if (!connection.isHost()) {
+                answered = false;
+                fault = null;
                 disconnect();
                 notifyEach(current, poll -> {
                     polls.remove(poll);
@@ -190,7 +254,7 @@ public final class HostLink {
                 });
                 return;
             }
-            ObjectNode changes = changes(current);
+            ObjectNode changes = changes(current).put("partial", partial);
             for (JsonNode outcome : connection.execute(VolumePolls.COMMAND, changes, TIMEOUT)) {
                 Poll poll = announced.get(outcome.path("id").asLong());
                 if (poll != null) {
@@ -198,19 +262,25 @@ public final class HostLink {
                     poll.changed = true;
                 }
             }
-            notifyEach(current, poll -> report(poll, begin));
+            answered = true;
+            fault = null;
+            notifyEach(current, poll -> report(poll, begin, partial));
         } catch (SocketTimeoutException e) {
             // The reply is lost, so the host has to send every outcome again.
             current.forEach(poll -> poll.sent = null);
             if (current.stream().noneMatch(poll -> polls.contains(poll) && poll.listener.needsConnection())) {
                 disconnect();
             }
-            notifyEach(current, poll -> poll.listener.failed(e));
+            fail(current, e);
         } catch (IOException | InterruptedException | RuntimeException | Error e) {
             disconnect();
-            IOException cause = new IOException(e.getMessage(), e);
-            notifyEach(current, poll -> poll.listener.failed(cause));
+            fail(current, new IOException(e.getMessage(), e));
         }
+    }
+
+    private void fail(List<Poll> current, IOException cause) {
+        fault = answered ? String.valueOf(cause.getMessage()) : null;
+        notifyEach(current, poll -> poll.listener.failed(cause));
     }
 
     private QmpClient connect() throws IOException, InterruptedException {
@@ -219,7 +289,7 @@ public final class HostLink {
             client = QmpClient.connect(monitor, TIMEOUT, destination.tls().client(monitor), new QmpClient.Listener() {
                 @Override
                 public void lost(IOException cause) {
-                    hurry(0);
+                    hurry();
                 }
             });
         }
@@ -241,9 +311,12 @@ public final class HostLink {
         for (Poll poll : current) {
             ObjectNode arguments = poll.listener.arguments();
             boolean lazy = poll.listener.isLazy();
+            if (poll.requested.getAndSet(false)) {
+                poll.sent = null;
+            }
             if ((arguments != poll.sent || lazy != poll.lazy) && polls.contains(poll)) {
                 if (added++ == ADDED_MAX) {
-                    hurry(0);
+                    hurry();
                     break;
                 }
                 poll.sent = arguments;
@@ -261,8 +334,8 @@ public final class HostLink {
         return changes;
     }
 
-    private static void report(Poll poll, long sentNanos) {
-        if (poll.sent == null || (poll.lazy && !poll.changed)) {
+    private static void report(Poll poll, long sentNanos, boolean partial) {
+        if (poll.sent == null || ((poll.lazy || partial) && !poll.changed)) {
             return;
         }
         poll.changed = false;

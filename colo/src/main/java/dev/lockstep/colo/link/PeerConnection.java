@@ -13,6 +13,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
 
 /// Carries a node's requests to its peer or to the other members, and sends the heartbeat of each session of a primary.
@@ -131,19 +132,22 @@ public final class PeerConnection implements AutoCloseable {
     /// Sends the heartbeats of these sessions from now on, and of no other. Only the actor's thread calls this.
     ///
     /// @param sessions the name of each session's member
-    public void beat(Map<Nonce, String> sessions) {
+    /// @param intervalNanos the interval for a member that runs on a host
+    public void beat(Map<Nonce, String> sessions, ToLongFunction<String> intervalNanos) {
         heartbeats.entrySet().removeIf(entry -> {
             boolean ended = !sessions.containsKey(entry.getKey());
             entry.getValue().filter(_ -> ended).ifPresent(Heartbeat::close);
             return ended;
         });
-        sessions.forEach((session, member) -> heartbeats.computeIfAbsent(session, _ -> begin(session, member)));
+        sessions.forEach((session, member) ->
+                heartbeats.computeIfAbsent(session, _ -> begin(session, member, intervalNanos.applyAsLong(member))));
     }
 
-    private Optional<Heartbeat> begin(Nonce session, String member) {
+    private Optional<Heartbeat> begin(Nonce session, String member, long intervalNanos) {
         Optional<Heartbeat> heartbeat = Optional.ofNullable(links.get(member)).map(PeerLink::takeHeartbeat);
         heartbeat.ifPresentOrElse(
-                it -> it.begin(session), () -> host.post(new Event.LinkLost(Optional.of(session), PeerLink.REPLACED)));
+                it -> it.begin(session, intervalNanos),
+                () -> host.post(new Event.LinkLost(Optional.of(session), PeerLink.REPLACED)));
         return heartbeat;
     }
 
@@ -164,7 +168,7 @@ public final class PeerConnection implements AutoCloseable {
     /// Closes the connections. The actor has stopped.
     @Override
     public void close() {
-        beat(Map.of());
+        beat(Map.of(), _ -> 0);
         watchPrimary(null);
         links.values().forEach(PeerLink::close);
     }

@@ -218,6 +218,7 @@ final class PeerLink implements AutoCloseable {
         try {
             QmpClient current = client;
             if (!closed && (current == null || !current.isOpen())) {
+                HostLink.requireReachable(peer);
                 current = peer.connect(CONNECT_TIMEOUT, new QmpClient.Listener() {});
                 client = current;
             }

@@ -3,6 +3,7 @@ package dev.lockstep.colo.machine;
 import dev.lockstep.colo.machine.Operation.Promoting;
 import dev.lockstep.colo.machine.Operation.Promoting.Plan;
 import dev.lockstep.colo.machine.Operation.Promoting.Trigger;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
@@ -75,14 +76,18 @@ final class Election {
     }
 
     private static boolean hearsOfPrimary(ReplicaState node, long nanos) {
-        return node.members.values().stream()
-                .flatMap(it -> answer(nanos, it).stream())
-                .anyMatch(it -> it.known().isEmpty()
+        return node.members.values().stream().anyMatch(it -> hearsPrimary(nanos, it));
+    }
+
+    private static boolean hearsPrimary(long nanos, MemberState member) {
+        return answer(nanos, member)
+                .filter(it -> it.known().isEmpty()
                         || it.known()
                                 .get()
                                 .view()
                                 .filter(Message.View::hearsPrimary)
-                                .isPresent());
+                                .isPresent())
+                .isPresent();
     }
 
     /// Returns the recent answers of the members whose disks work, by name.
@@ -161,14 +166,24 @@ final class Election {
         if (!isInSet(t.node) && (t.node.state == State.DEGRADED || t.node.state == State.WAITING) && t.node.isIdle()) {
             t.degradeTo(State.STALE, "the primary has continued without this member");
         }
-        // A failover waits for these answers, so they are asked for more often at first.
-        long interval = t.silentNanos() < Timing.REJOIN_NANOS ? 0 : Timing.PROBE_NANOS;
         for (MemberState member : t.node.members.values()) {
-            if (member.probe.call() == 0 && t.nanos - member.probe.triedNanos() >= interval) {
+            if (member.probe.call() == 0 && t.nanos - member.probe.triedNanos() >= probeNanos(t, member)) {
                 ask(t, member);
             }
         }
         claimIfDue(t);
+    }
+
+    /// Returns the pause between two questions to a member.
+    private static long probeNanos(Transition t, MemberState member) {
+        long untilTimeout = t.settings.heartbeatTimeoutNanos() - t.silentNanos();
+        if (untilTimeout > Timing.PROBE_NANOS) {
+            // An answer would expire before it is needed, but the first question opens the connection.
+            return t.settings.heartbeatTimeoutNanos();
+        }
+        // A failover waits for a member that has not noticed the silence yet.
+        boolean isAwaited = -untilTimeout < Timing.REJOIN_NANOS && hearsPrimary(t.nanos, member);
+        return isAwaited ? 0 : Timing.PROBE_NANOS;
     }
 
     private static void ask(Transition t, MemberState member) {
@@ -263,7 +278,24 @@ final class Election {
         }
         // A primary that is alive and can continue with the silent members has removed this one by then.
         boolean mayContinue = !isSecondary(t, record.primary(), responders) && silent >= record.minimum();
-        return timeout + (mayContinue ? Timing.CLAIM_HEAD_START_NANOS : 0);
+        return timeout
+                + (mayContinue ? Timing.CLAIM_HEAD_START_NANOS : 0)
+                + (isFirstInLine(t, responders) ? 0 : 2 * t.settings.heartbeatNanos());
+    }
+
+    /// Whether this member claims before the others that could. The order differs between volumes, so that the
+    /// primaries of a lost host are spread, and each costs the arbiter one request.
+    private static boolean isFirstInLine(Transition t, Map<String, Message.Known> responders) {
+        List<String> able = t.membership().inSync().stream()
+                .filter(name -> name.equals(t.name())
+                        || Optional.ofNullable(responders.get(name))
+                                .flatMap(Message.Known::details)
+                                .filter(Message.Details::upToDate)
+                                .isPresent())
+                .sorted()
+                .toList();
+        return able.get(Math.floorMod(t.record().identity().pair().low(), able.size()))
+                .equals(t.name());
     }
 
     /// Carries out an operator's `failover`, which also founds a new volume.

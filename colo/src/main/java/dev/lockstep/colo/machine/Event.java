@@ -7,7 +7,7 @@ import java.util.Optional;
 /// @hidden
 
 public sealed interface Event {
-    /// The node's own clock, every [Timing#TICK_NANOS].
+    /// The node's own clock, every [Timing#TICK_NANOS] from [ReplicaState#nextClockNanos].
     record Clock() implements Event {}
 
     /// A heartbeat of a session, or the reply to one, arrived.

@@ -152,7 +152,10 @@ final class MemberSession {
         }
         end(t, member, reason);
         member.error = Optional.of(reason);
-        member.retryNanos = t.nanos + (established ? Timing.RETRY_NANOS : Timing.PROBE_NANOS);
+        // A member that is being added is about to start, and one that has left the in-sync set may be away for long.
+        long pause =
+                t.membership().newcomers().contains(member.name) ? Timing.PROBE_NANOS : 2 * t.settings.heartbeatNanos();
+        member.retryNanos = t.nanos + Math.max(pause, established ? Timing.RETRY_NANOS : 0);
     }
 
     /// Ends a session, or the attempt at one.

@@ -115,6 +115,9 @@ public final class ReplicaState implements Cloneable {
     /// When the last [Event.Clock] came.
     long tickedNanos;
 
+    /// For how long after that the node needs no clock event, unless another event starts something.
+    long clockSlackNanos;
+
     /// When the last checkpoint or sweep began.
     long checkpointNanos;
 
@@ -197,6 +200,19 @@ public final class ReplicaState implements Cloneable {
     /// Returns the nodes that this one replicates to when it is the primary.
     Collection<? extends PeerState> secondaries() {
         return hasMembers() ? members.values() : List.of(peer);
+    }
+
+    /// Returns the time until which a member that only exchanges heartbeats needs no [Event.Clock].
+    public long nextClockNanos() {
+        return tickedNanos + clockSlackNanos;
+    }
+
+    /// Returns the interval of heartbeats that suits the time-outs of this primary and of a secondary.
+    public long heartbeatNanos(String member) {
+        MemberState other = members.get(member);
+        return other == null
+                ? Timing.TICK_NANOS
+                : Math.min(settings.heartbeatNanos(), Timing.heartbeatNanos(other.heartbeatTimeoutNanos));
     }
 
     /// Returns the sessions of a primary, each with the name of its member.

@@ -53,6 +53,11 @@ public record Settings(
         return onPeerLoss == OnPeerLoss.STOP ? Membership.ALL : members.minReplicas();
     }
 
+    /// Returns the interval of heartbeats, and the unit of a member's retries. A longer time-out makes both rarer.
+    public long heartbeatNanos() {
+        return Timing.heartbeatNanos(heartbeatTimeoutNanos);
+    }
+
     /// The checkpoint buffers that the node has as a secondary.
     public enum Buffers {
         /// There are none.

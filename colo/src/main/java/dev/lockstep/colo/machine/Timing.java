@@ -6,15 +6,14 @@ package dev.lockstep.colo.machine;
 public final class Timing {
     private static final long MILLI = 1_000_000;
 
-    /// The interval between heartbeats, and between two [Event.Clock]s.
+    /// The shortest interval between heartbeats, and between two [Event.Clock]s.
     public static final long TICK_NANOS = 200 * MILLI;
 
     /// The default heartbeat time-out.
     public static final long HEARTBEAT_TIMEOUT_NANOS = 1000 * MILLI;
 
-    /// A clock event that comes this long after the last shows that the process itself was paused, so
-    /// the peer's silence proves nothing.
-    static final long LATE_NANOS = 2 * TICK_NANOS;
+    /// The longest interval between the heartbeats of two hosts.
+    public static final long HEARTBEAT_NANOS_MAX = 1000 * MILLI;
 
     /// The interval at which an unanswered checkpoint, an outdate notice or a disk test is repeated.
     static final long RETRY_NANOS = 1000 * MILLI;
@@ -33,4 +32,9 @@ public final class Timing {
     public static final long SWEEP_NANOS = 10_000 * MILLI;
 
     private Timing() {}
+
+    /// Returns the interval between the heartbeats of two hosts, of which five fit into the time-out.
+    static long heartbeatNanos(long timeoutNanos) {
+        return Math.clamp(timeoutNanos / 5, TICK_NANOS, HEARTBEAT_NANOS_MAX);
+    }
 }

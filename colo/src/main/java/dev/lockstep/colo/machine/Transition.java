@@ -271,18 +271,27 @@ final class Transition {
 
     /// Records a clock event, and returns the peers whose heartbeat time-out has just expired.
     <P extends PeerState> List<P> expiredHeartbeats(Collection<P> peers) {
-        boolean paused = nanos - node.tickedNanos > Timing.LATE_NANOS;
+        // A late clock event shows that the process itself was paused, so the silence since the last one proves
+        // nothing.
+        boolean paused = nanos - node.nextClockNanos() > 2 * Timing.TICK_NANOS;
+        long elapsed = nanos - node.tickedNanos;
         node.tickedNanos = nanos;
         List<P> expired = new ArrayList<>();
+        long longestSilence = -1;
         for (P other : peers) {
             if (other.connected && other.session.isPresent()) {
                 if (paused) {
-                    other.heardNanos = nanos;
+                    other.heardNanos += Math.min(elapsed, nanos - other.heardNanos);
                 } else if (nanos - other.heardNanos > settings.heartbeatTimeoutNanos()) {
                     expired.add(other);
                 }
+                longestSilence = Math.max(longestSilence, nanos - other.heardNanos);
             }
         }
+        // Two heartbeat intervals of silence and two of slack end before the time-out.
+        long twoBeats = 2 * settings.heartbeatNanos();
+        boolean isCalm = node.hasMembers() && longestSilence >= 0 && longestSilence < twoBeats;
+        node.clockSlackNanos = isCalm ? twoBeats - 2 * Timing.TICK_NANOS : 0;
         return expired;
     }
 

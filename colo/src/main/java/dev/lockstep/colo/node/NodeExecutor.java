@@ -211,7 +211,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
                     .filter(member -> !node.name().equals(Optional.of(member.name())))
                     .collect(Collectors.toMap(Member::name, member -> Peer.of(member, options.name, options.tls))));
         }
-        peer.beat(node.sessions());
+        peer.beat(node.sessions(), node::heartbeatNanos);
         peer.watchPrimary(
                 node.role() == Role.SECONDARY && !node.hasMembers()
                         ? node.session().orElse(null)

@@ -272,12 +272,12 @@ final class NodeExports implements HostVolume.Replica {
             if (current == null) {
                 current = new PrimaryVolume(options.name, disks, actor.get(), targetServer());
                 primary = current;
-                monitor.markChanged();
                 offerDisks(volume);
             }
             volume.useRoute(current, node.durableIdentity().get(), node.owner(), System.nanoTime());
             current.update();
             protocol.stateChanged();
+            monitor.markChanged();
         }
     }
 

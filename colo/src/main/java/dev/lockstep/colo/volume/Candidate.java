@@ -83,13 +83,9 @@ final class Candidate implements HostLink.Listener {
     void pollSoon() {
         pollRequests.incrementAndGet();
         wake.signal();
-        hurry(0);
-    }
-
-    private void hurry(long nanos) {
         HostLink.Poll poll = onHostLink;
         if (poll != null) {
-            poll.hurry(nanos);
+            poll.runSoon();
         }
     }
 
@@ -100,6 +96,11 @@ final class Candidate implements HostLink.Listener {
     @Override
     public ObjectNode arguments() {
         return forwarder.forwardsClients() ? WITH_CLIENTS : WITHOUT_CLIENTS;
+    }
+
+    @Override
+    public long delayNanos() {
+        return volume.waiting() > 0 ? WAITING_NANOS : isLazy() ? intervalNanos() : Timing.TICK_NANOS;
     }
 
     @Override
@@ -153,9 +154,6 @@ final class Candidate implements HostLink.Listener {
         forwarder.route(this, poll.offer(), poll.beginNanos());
         last = poll;
         polled.signal();
-        if (volume.waiting() > 0 && poll.reply() != null) {
-            hurry(WAITING_NANOS);
-        }
     }
 
     @Override

@@ -31,7 +31,7 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                 host.enrolment);
         Step step = Machine.start(
                 StartDecision.decide(stored, Optional.empty(), false),
-                world.mutation.settings(TestSettings.member(host.configuration)),
+                world.mutation.settings(TestSettings.member(host.configuration, world.heartbeatTimeoutNanos)),
                 stored,
                 SyncMode.UNSPECIFIED,
                 false,

@@ -85,6 +85,20 @@ class MemberSimulationTest {
         });
     }
 
+    @ParameterizedTest
+    @EnumSource(names = {"KILL", "POWER_CUT", "ISOLATION", "PAUSE"})
+    void a_longer_time_out_delays_a_failover_by_no_more_than_the_difference(MemberFault fault) {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            long extraMillis = 2_000;
+            world.heartbeatTimeoutNanos += extraMillis * World.MILLI;
+            begin(world, world.any(List.of(3, 5)), 0);
+            serveContinuously(world);
+            fault.inject(world, world.any(world.members()));
+            world.awaitWrite(0, fault.outageMillis() + extraMillis, "the volume serves again in time");
+            world.recover();
+        });
+    }
+
     @Test
     void the_volume_serves_while_two_members_cannot_reach_each_other() {
         forEachHistory(FAULT_HISTORIES, world -> {

@@ -11,6 +11,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The simulation of a volume with members. It has one more host than members, which an operator may add.
@@ -34,6 +35,9 @@ final class MemberWorld extends World<MemberHost> {
     final MemberWorkload workload = new MemberWorkload(this);
     final MemberInvariants invariants = new MemberInvariants(this);
     final Set<MemberProbe> reached = EnumSet.noneOf(MemberProbe.class);
+
+    /// The heartbeat time-out of the processes that start from now on.
+    long heartbeatTimeoutNanos = Timing.HEARTBEAT_TIMEOUT_NANOS;
 
     MemberWorld(long seed, Mutation mutation, @Nullable Consumer<String> trace) {
         super(seed, mutation, new EnumMap<>(Probe.class), trace);
@@ -138,7 +142,9 @@ final class MemberWorld extends World<MemberHost> {
             post(host, new Event.Marked());
         }
         host.drive.checkTimeout();
-        host.step(new Event.Clock());
+        if (host.runs() && nanos() - host.up().nextClockNanos() >= 0) {
+            host.step(new Event.Clock());
+        }
     }
 
     /// Starts a process that is down, and stops one that cannot continue without a restart.
@@ -280,7 +286,13 @@ final class MemberWorld extends World<MemberHost> {
 
     private boolean isRecovered() {
         if (primary().isEmpty()) {
-            arbiter.newest().ifPresent(this::forceIfEveryCopyIsLost);
+            // After the arbiter has lost its data, a forced promotion may have stored an older record than a member
+            // has.
+            Stream.concat(
+                            arbiter.newest().stream(),
+                            members().stream().filter(MemberHost::isUp).flatMap(it -> it.up().membership().stream()))
+                    .max(Comparator.comparingLong(Membership::version))
+                    .ifPresent(this::forceIfEveryCopyIsLost);
         }
         return isInSync() && hosts.stream().allMatch(host -> host.pending.isEmpty());
     }

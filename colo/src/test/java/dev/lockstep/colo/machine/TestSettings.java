@@ -8,14 +8,14 @@ public final class TestSettings {
     private TestSettings() {}
 
     /// Returns the settings of `colo node` in `sync` mode with an arbiter.
-    static Settings member(MemberSettings members) {
+    static Settings member(MemberSettings members, long heartbeatTimeoutNanos) {
         return new Settings(
                 new ModeChoice(Mode.SYNC, ModeChoice.Source.EXPLICIT),
                 OnPeerLoss.CONTINUE,
                 /* rejoins= */ true,
                 /* negotiates= */ true,
                 IO_TIMEOUT_NANOS,
-                Timing.HEARTBEAT_TIMEOUT_NANOS,
+                heartbeatTimeoutNanos,
                 Settings.Buffers.NONE,
                 Checkpoints.WHEN_ASKED,
                 /* arbitrated= */ true,

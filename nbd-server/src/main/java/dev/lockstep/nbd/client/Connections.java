@@ -426,7 +426,8 @@ final class Connections {
         // The first call of Duration's division loads BigDecimal, which takes tens of milliseconds.
         long periodNanos = hurried ? options.requestDeadline().toNanos() / TICKS_PER_DEADLINE : HOST_CHECK.toNanos();
         while (!isOver()) {
-            LockSupport.parkNanos(this, periodNanos);
+            // The watchdogs of a process wake together, which costs less than one after the other.
+            LockSupport.parkNanos(this, periodNanos - Math.floorMod(System.nanoTime(), Math.max(1, periodNanos)));
             forEach(hurried ? connection -> connection.tick(TICKS_PER_DEADLINE) : NbdConnection::checkHost);
         }
     }
