@@ -414,6 +414,15 @@ public final class NbdServer implements AutoCloseable {
                 : asked;
     }
 
+    private boolean isClosing() {
+        lock.lock();
+        try {
+            return closing;
+        } finally {
+            lock.unlock();
+        }
+    }
+
     private boolean socketOpened() {
         lock.lock();
         try {
@@ -464,6 +473,10 @@ public final class NbdServer implements AutoCloseable {
                 HostWatch.over(tcp, () -> connection.drop("its host no longer responds"));
             }
             channel.pipeline().addLast(new HandshakeHandler(connection, exports, options));
+            if (isClosing()) {
+                // It was accepted before, and added after, the other connections were closed.
+                ChannelFuture _ = connection.close();
+            }
         }
     }
 }
