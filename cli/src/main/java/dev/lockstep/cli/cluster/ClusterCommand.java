@@ -252,7 +252,7 @@ public final class ClusterCommand implements Callable<Integer> {
             description = {
                 "Rebuild the catalog from the hosts' pools, after etcd has lost data.",
                 "",
-                "Start etcd first, empty or from a snapshot. The command deletes no replica, and can be repeated."
+                "Start etcd first, empty: a snapshot could promote an outdated replica. The command deletes no replica, and can be repeated."
             },
             footer = {"", "Example:", "  lockstep cluster recover"})
     static final class Recover extends ClientCommand {
