@@ -120,10 +120,10 @@ final class Demotion {
         t.peer.handover = Optional.empty();
         if (failure.isEmpty()) {
             t.accept(requester);
-        } else if (requester.equals(Requester.SELF)) {
-            t.report("the peer did not take over: " + failure.get());
-        } else {
-            t.reject(requester, "the peer did not take over: " + failure.get());
-        }
+        } else if (!requester.equals(Requester.SELF)) {
+t.reject(requester, "the peer did not take over: " + failure.get());
+} else if (t.node.role == Role.SECONDARY && !t.peer.connected) {
+t.report("the peer did not take over: " + failure.get());
+}
     }
 }

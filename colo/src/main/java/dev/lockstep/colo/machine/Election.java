@@ -242,20 +242,25 @@ final class Election {
         return member.equals(t.name()) || responders.containsKey(member);
     }
 
-    /// Whether another member of the set may have writes that this one has lost in a crash or a restore.
+    /// Whether another member of the set may have writes that this one has lost in a crash or a restore. Missed sweeps
+    /// outweigh a crash, so that two members never yield to each other.
     private static boolean yieldsTo(Transition t, Map<String, Message.Known> responders) {
         return t.membership().inSync().stream()
                 .flatMap(name -> Stream.ofNullable(responders.get(name)))
-                .anyMatch(other -> (!hasAllWrites(t.node)
-                                && other.details()
-                                        .filter(Message.Details::upToDate)
-                                        .isPresent())
-                        || (Sweep.last(t.node) != Sweep.NONE
-                                && other.view().orElseThrow().sweep() > Sweep.last(t.node) + 1
-                                && other.record()
-                                        .filter(DurableRecord::isShared)
-                                        .isPresent()));
-    }
+                .anyMatch(other -> {
+long ours = Sweep.last(t.node);
+long theirs = other.view().orElseThrow().sweep();
+return hasMissedSweeps(ours, theirs, other.record())
+|| (!hasAllWrites(t.node)
+&& other.details().filter(Message.Details::upToDate).isPresent()
+&& !hasMissedSweeps(theirs, ours, t.node.record));
+});
+}
+
+/// Whether a member's sweep is too far behind that of another, which has this record.
+private static boolean hasMissedSweeps(long sweep, long otherSweep, Optional<DurableRecord> other) {
+return sweep != Sweep.NONE && otherSweep > sweep + 1 && other.filter(DurableRecord::isShared).isPresent();
+}
 
     /// Returns for how long the primary must have been silent.
     private static long delayNanos(Transition t, Map<String, Message.Known> responders) {

@@ -9,6 +9,10 @@ enum MemberRole implements RolePolicy {
         if (MembershipUpdates.handle(t, event) || Sweep.handle(t, event)) {
             return true;
         }
+        if (t.peer.handover.filter(it -> Machine.ends(it.call(), event)).isPresent()) {
+            // The outcome of a handover may arrive when the node is the primary again.
+            return false;
+        }
         if (t.node.role == Role.SECONDARY) {
             return Election.handle(t, event);
         }
