@@ -67,11 +67,7 @@ class ClusterSystemIT {
                 Guide.read("install").get("apt-get install").lines().findFirst().orElseThrow();
         concurrently(all(), host -> host.run(install + "\n" + GUIDE.get("apt-get install")));
         Host alpha = hosts.get("alpha");
-        String join = alpha.run(GUIDE.get("lockstep cluster init"))
-                .lines()
-                .filter(line -> line.startsWith("  lockstep cluster join "))
-                .findFirst()
-                .orElseThrow();
+        String join = joinCommand(alpha.run(GUIDE.get("lockstep cluster init")));
         othersThan(alpha).forEach(host -> host.run(join));
         alpha.run(GUIDE.get("lockstep volume create"));
         Files.writeString(alpha.file("root/vm1.xml"), CounterGuest.domain(GUIDE.get("<disk")));
@@ -234,6 +230,33 @@ class ClusterSystemIT {
         assertNotEquals(0, other.attempt(GUIDE.get("lockstep volume delete")).exit());
         assertEquals("vm1: removed", other.run(GUIDE.get("lockstep guest remove")));
         other.run(write);
+    }
+
+    @Test
+    @SoakOnly
+    @Order(10)
+    void a_reinstalled_host_replaces_its_etcd_member() {
+        Host alpha = hosts.get("alpha");
+        Host charlie = hosts.get("charlie");
+        charlie.run("""
+            systemctl disable --now lockstep@cluster etcd
+            rm -r /etc/lockstep/cluster.* /var/lib/lockstep/pool /var/lib/etcd/* /etc/systemd/system/etcd.service.d
+            systemctl daemon-reload
+            systemctl start etcd""");
+        alpha.eventually(GUIDE.get("lockstep cluster remove charlie"));
+        charlie.run(joinCommand(alpha.run(GUIDE.get("lockstep cluster invite"))));
+        assertEquals("This host runs one of etcd's 3 members.", charlie.run(GUIDE.get("lockstep cluster add-etcd")));
+        awaitHealthy(alpha);
+
+        alpha.run("systemctl stop etcd");
+        alpha.eventually("lockstep volume create later 1M");
+    }
+
+    private static String joinCommand(String output) {
+        return output.lines()
+                .filter(line -> line.strip().startsWith("lockstep cluster join "))
+                .findFirst()
+                .orElseThrow();
     }
 
     /// Waits until the guest runs on another host, and returns that host.

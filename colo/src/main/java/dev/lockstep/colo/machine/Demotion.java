@@ -121,9 +121,9 @@ final class Demotion {
         if (failure.isEmpty()) {
             t.accept(requester);
         } else if (!requester.equals(Requester.SELF)) {
-t.reject(requester, "the peer did not take over: " + failure.get());
-} else if (t.node.role == Role.SECONDARY && !t.peer.connected) {
-t.report("the peer did not take over: " + failure.get());
-}
+            t.reject(requester, "the peer did not take over: " + failure.get());
+        } else if (t.node.role == Role.SECONDARY && !t.peer.connected) {
+            t.report("the peer did not take over: " + failure.get());
+        }
     }
 }

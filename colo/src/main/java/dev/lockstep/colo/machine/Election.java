@@ -248,19 +248,23 @@ final class Election {
         return t.membership().inSync().stream()
                 .flatMap(name -> Stream.ofNullable(responders.get(name)))
                 .anyMatch(other -> {
-long ours = Sweep.last(t.node);
-long theirs = other.view().orElseThrow().sweep();
-return hasMissedSweeps(ours, theirs, other.record())
-|| (!hasAllWrites(t.node)
-&& other.details().filter(Message.Details::upToDate).isPresent()
-&& !hasMissedSweeps(theirs, ours, t.node.record));
-});
-}
+                    long ours = Sweep.last(t.node);
+                    long theirs = other.view().orElseThrow().sweep();
+                    return hasMissedSweeps(ours, theirs, other.record())
+                            || (!hasAllWrites(t.node)
+                                    && other.details()
+                                            .filter(Message.Details::upToDate)
+                                            .isPresent()
+                                    && !hasMissedSweeps(theirs, ours, t.node.record));
+                });
+    }
 
-/// Whether a member's sweep is too far behind that of another, which has this record.
-private static boolean hasMissedSweeps(long sweep, long otherSweep, Optional<DurableRecord> other) {
-return sweep != Sweep.NONE && otherSweep > sweep + 1 && other.filter(DurableRecord::isShared).isPresent();
-}
+    /// Whether a member's sweep is too far behind that of another, which has this record.
+    private static boolean hasMissedSweeps(long sweep, long otherSweep, Optional<DurableRecord> other) {
+        return sweep != Sweep.NONE
+                && otherSweep > sweep + 1
+                && other.filter(DurableRecord::isShared).isPresent();
+    }
 
     /// Returns for how long the primary must have been silent.
     private static long delayNanos(Transition t, Map<String, Message.Known> responders) {
