@@ -187,6 +187,8 @@ class MemberDataIT {
             assertRejected(old);
         }
         try (RemoteDevice fresh = client("a")) {
+            // The primary still records the fenced connection as the owner.
+            node("a").setWriters(Set.of("a"));
             write(fresh, 0);
         }
         assertAllHoldTheContent();

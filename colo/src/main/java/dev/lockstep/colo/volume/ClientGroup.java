@@ -50,7 +50,8 @@ final class ClientGroup {
         return term > 0 && !revoked.get();
     }
 
-    /// Takes note of the primary's owner, and returns whether that is this group.
+    /// Takes note of the primary's owner, and returns whether this group owns the volume. A fenced group does not,
+    /// although the primary records it as the owner until another group writes.
     boolean observe(Optional<Ownership> owner) {
         if (owner.isEmpty() || term == 0) {
             return false;
@@ -59,7 +60,7 @@ final class ClientGroup {
         if (!ours && owner.get().term() > term) {
             revoked.set(true);
         }
-        return ours;
+        return ours && !revoked.get();
     }
 
     /// Returns the device for writes to a disk if a channel is open on a route; otherwise null. It does not block.
