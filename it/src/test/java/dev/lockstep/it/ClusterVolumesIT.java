@@ -25,6 +25,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.node.NodeOptions;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
@@ -77,9 +78,20 @@ class ClusterVolumesIT {
                 .orElseThrow();
     }
 
+    /// Checks, without waiting, the size that a new client sees on each host.
+    private void assertAllServe(String volume, long sizeBytes) throws IOException {
+        for (String host : HOSTS) {
+            NbdUri uri = new NbdUri(cluster.config(host).export(), volume);
+            try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(uri))) {
+                assertEquals(sizeBytes, disk.size(), host);
+            }
+        }
+    }
+
     @Test
     void every_host_serves_a_new_volume_and_a_delete_leaves_nothing() throws Exception {
         VolumeStatus created = cluster.on("b").create("plain", SIZE, 0);
+        assertAllServe("plain", SIZE);
         assertEquals(3, created.inSync(), created::toString);
         assertTrue(created.settled());
         assertEquals(members(created), cluster.stored("plain"));
@@ -140,8 +152,8 @@ class ClusterVolumesIT {
     void a_volume_grows_on_all_hosts() throws Exception {
         VolumeStatus created = cluster.on("a").create("growing", SIZE, 3);
         assertTrue(cluster.on("b").resize("growing", 2 * SIZE).settled());
+        assertAllServe("growing", 2 * SIZE);
         try (RemoteDevice disk = cluster.open(outside(created), "growing")) {
-            assertEquals(2 * SIZE, disk.size());
             write(disk, 4000);
         }
         assertRejected("cannot shrink", () -> cluster.on("a").resize("growing", SIZE));

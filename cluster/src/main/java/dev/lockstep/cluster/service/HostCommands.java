@@ -55,6 +55,11 @@ final class HostCommands {
             @Argument("The only volume to report on.") @Nullable
             String volume) {}
 
+    private record AwaitServing(
+            @Argument("The volume's name.") String name,
+            @Argument("The volume's ID.") String id,
+            @Argument("The least size in bytes.") long size) {}
+
     /// @param poolUnread whether the host's pool is missing, and may have a newer catalog
     private record CatalogCopy(Map<String, String> entries, boolean poolUnread) {}
 
@@ -118,6 +123,11 @@ final class HostCommands {
                         "Returns this host's part of the status.",
                         Report.class,
                         it -> RecordJson.tree(workers.report(it.volume()))),
+                new Command<>(
+                        "x-host-await-serving",
+                        "Waits until this host serves a volume.",
+                        AwaitServing.class,
+                        it -> RecordJson.tree(new Peers.Serving(workers.awaitServing(it.name(), it.id(), it.size())))),
                 Command.query(
                         "x-host-catalog",
                         "Returns the newest catalog that this host has seen.",

@@ -36,6 +36,9 @@ final class Peers {
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
+    /// The result of `x-host-await-serving`.
+    record Serving(boolean serving) {}
+
     private final LocalHost self;
     private final QmpServer local;
 
@@ -85,6 +88,20 @@ final class Peers {
             }
         }
         return results;
+    }
+
+    /// Waits until the online hosts serve a volume with at least this size, so that a client which connects to any of
+    /// them next finds it. A host that takes longer than a few seconds is logged, and catches up later.
+    void awaitServing(String name, String id, long minBytes) {
+        ClusterView view = self.store().view();
+        List<HostRecord> online = view.catalog().presentHosts().stream()
+                .filter(host -> view.online().containsKey(host.name()))
+                .toList();
+        ObjectNode arguments = Json.object().put("name", name).put("id", id).put("size", minBytes);
+        Map<String, Serving> results = gather(online, "x-host-await-serving", arguments, Serving.class);
+        online.stream()
+                .filter(host -> !new Serving(true).equals(results.get(host.name())))
+                .forEach(host -> LOG.warn("{}: {} does not serve the volume yet", name, host.name()));
     }
 
     /// Returns the reports of all hosts that respond.

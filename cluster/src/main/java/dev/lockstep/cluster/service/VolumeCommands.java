@@ -251,6 +251,7 @@ final class VolumeCommands {
                         : refusal(it).isPresent(),
                 RESIZE_TIMEOUT);
         if (after.sizeBytes() >= request.size() && after.primary() != null) {
+            peers.awaitServing(request.name(), after.id(), request.size());
             return;
         }
         Optional<String> refusal = refusal(after);

@@ -109,6 +109,7 @@ final class VolumeCreation implements AutoCloseable {
                 return new CatalogEdit().put(design.of(view, id));
             });
             awaitServing(name, id, awaitsAll);
+            peers.awaitServing(name, id, 0);
             begun = true;
             return id;
         } finally {

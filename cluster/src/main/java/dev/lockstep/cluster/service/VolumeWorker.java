@@ -95,6 +95,12 @@ final class VolumeWorker {
                         replica.report().orElse(null)));
     }
 
+    /// Whether this host serves the volume with an ID, with at least this size.
+    boolean serves(String id, long minBytes) {
+        VolumeRecord volume = served;
+        return volume != null && volume.id().equals(id) && nodes.serves(name, minBytes);
+    }
+
     private Duration run() throws IOException, InterruptedException {
         idle = false;
         ClusterView view = host.store().view();

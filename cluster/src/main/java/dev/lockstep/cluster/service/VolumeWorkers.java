@@ -22,6 +22,9 @@ import org.jspecify.annotations.Nullable;
 final class VolumeWorkers implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 
+    private static final Duration SERVING_TIMEOUT = Duration.ofSeconds(5);
+    private static final Duration SERVING_POLL_INTERVAL = Duration.ofMillis(10);
+
     private final LocalHost host;
     private final Function<String, VolumeWorker> factory;
     private final Loop loop = new Loop("volumes", this::dispatch);
@@ -79,6 +82,19 @@ final class VolumeWorkers implements AutoCloseable {
         VolumeRecord volume = now.catalog().volumes().get(name);
         return !Objects.equals(volume, before.catalog().volumes().get(name))
                 || (volume != null && !now.membership(volume).equals(before.membership(volume)));
+    }
+
+    /// Waits until this host serves a volume with at least this size, and returns whether it does.
+    boolean awaitServing(String name, String id, long minBytes) throws InterruptedException {
+        long deadline = System.nanoTime() + SERVING_TIMEOUT.toNanos();
+        while (System.nanoTime() - deadline < 0) {
+            VolumeWorker worker = workers.get(name);
+            if (worker != null && worker.serves(id, minBytes)) {
+                return true;
+            }
+            Thread.sleep(SERVING_POLL_INTERVAL);
+        }
+        return false;
     }
 
     /// Returns this host's report.

@@ -228,6 +228,11 @@ public final class NodeHost implements AutoCloseable {
         return entry != null && entry.volume().awaitServing(timeout);
     }
 
+    /// Whether this host has a route to the primary of a volume, and new clients see at least this size.
+    public boolean serves(String volume, long minBytes) {
+        return find(volume).filter(entry -> entry.volume().serves(minBytes)).isPresent();
+    }
+
     /// Returns the URI at which the clients of this host find a volume.
     public NbdUri export(String volume) {
         return clients.uri(volume);

@@ -148,7 +148,7 @@ public final class Forwarder implements AutoCloseable {
         return enabled && route == null;
     }
 
-    private void pollSoon() {
+    void pollSoon() {
         candidates.forEach(Candidate::pollSoon);
     }
 

@@ -125,6 +125,16 @@ public final class HostVolume {
         return volume.awaitRoute(timeout);
     }
 
+    /// Whether there is a route to a primary, and new clients see at least this size. If not, the other hosts are
+    /// polled at once, because a host without clients polls rarely. It does not block.
+    public boolean serves(long minBytes) {
+        boolean serving = volume.serves(minBytes);
+        if (!serving) {
+            forwarder.pollSoon();
+        }
+        return serving;
+    }
+
     /// Returns the monitor commands for the time without a replica.
     ///
     /// @param lastError supplies why the replica has ended, or null

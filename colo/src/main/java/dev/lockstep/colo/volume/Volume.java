@@ -125,6 +125,16 @@ public final class Volume implements AutoCloseable {
         return routeChanged.awaitInterruptibly(() -> binding != null || closed, timeout.toNanos()) && !closed;
     }
 
+    /// Whether requests have a route, and new clients see at least this size.
+    boolean serves(long minBytes) {
+        lock.lock();
+        try {
+            return binding != null && !closed && disks.stream().allMatch(disk -> disk.sizeBytes() >= minBytes);
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Sets the disks that new clients see. Connected clients keep the size that they were given.
     public void offer(List<VolumeDisk.Description> described) {
         lock.lock();
