@@ -7,6 +7,7 @@ import dev.lockstep.colo.machine.Member;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.concurrent.Callable;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
@@ -29,6 +30,7 @@ import picocli.CommandLine.Option;
         footer = {"", "Examples:", "  lockstep colo switchover vm1", "  lockstep colo switchover vm1 --to charlie"})
 final class SwitchoverCommand implements Callable<Integer> {
     private static final long POLL_NANOS = 100_000_000L;
+    private static final Duration REJOIN_TIMEOUT = Duration.ofSeconds(15);
 
     @Mixin
     private MonitorOption monitor = new MonitorOption();
@@ -49,6 +51,9 @@ final class SwitchoverCommand implements Callable<Integer> {
             } else {
                 switchOverByRestart();
             }
+            if (primary.hasMembers()) {
+                awaitMembers();
+            }
             String chosen = primary.hasMembers()
                     ? primary.execute("colo-status", Json.object())
                             .path("primary")
@@ -57,6 +62,25 @@ final class SwitchoverCommand implements Callable<Integer> {
             System.out.printf("%s: %s is the primary now%n", primary.name(), to == null ? chosen : to);
         }
         return 0;
+    }
+
+    /// Waits a limited time until the new primary accepts writes, which it does when the members that were in sync
+    /// have joined it. Until then, they may direct a command to the old primary, and do not count as copies.
+    private void awaitMembers() throws InterruptedException {
+        long deadline = System.nanoTime() + REJOIN_TIMEOUT.toNanos();
+        while (System.nanoTime() - deadline < 0) {
+            try (PrimaryMonitor next = PrimaryMonitor.connect(monitor)) {
+                JsonNode status = next.status();
+                if (status.path("role").asText().equals("primary")
+                        && !status.path("holdsWrites").asBoolean()) {
+                    return;
+                }
+            } catch (IOException _) {
+                // The switchover has succeeded, even if this host cannot reach the new primary's monitor.
+                return;
+            }
+            LockSupport.parkNanos(POLL_NANOS);
+        }
     }
 
     /// The nodes of a pair have no names, so a name from the configuration file is replaced with its address.
