@@ -353,6 +353,12 @@ public final class ReplicaNode implements Side {
 
     @Override
     public void removeMember(String name, boolean force) throws IOException, InterruptedException {
+        if (!force) {
+            // After a switchover the members join one by one, and the check for enough copies counts only those.
+            boolean _ = actor.await(
+                    node -> !node.hasMembers() || node.role() != Role.PRIMARY || node.state() != State.WAITING,
+                    PAIRING_TIMEOUT.toNanos());
+        }
         change(new Order.RemoveMember(name, force));
     }
 
