@@ -93,6 +93,8 @@ final class NodeHostIT {
         ReplicaNode added = startReplica(to, "vm1", members(4), UnaryOperator.identity());
         replica(from, "vm1").addMember(to.member());
         until(() -> added.status().state() == State.RUNNING);
+        // The primary records the new member as in sync after that.
+        until(() -> replica(from, "vm1").status().state() == State.RUNNING);
         writeAndRead(writer, reader);
         replica(from, "vm1").switchover("d");
         added.removeMember("a", false);
