@@ -9,6 +9,7 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.Socket;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -48,6 +49,7 @@ final class Etcd implements AutoCloseable {
 
     private static final String USER = "vm1";
     private static final String PASSWORD = "correct";
+    private static final int RESPONSE_TIMEOUT_MILLIS = 5000;
 
     private final Path directory;
     private final Release release;
@@ -216,9 +218,16 @@ final class Etcd implements AutoCloseable {
         await().atMost(Duration.ofMinutes(1)).until(this::answers);
     }
 
+    /// etcd listens before its election, and responds only after it. A member of a secured cluster only has to listen,
+    /// because its election may need members that start later.
     private boolean answers() {
-        try (Socket _ = new Socket(InetAddress.getLoopbackAddress(), port)) {
-            return true;
+        try (Socket socket = new Socket(InetAddress.getLoopbackAddress(), port)) {
+            if (secured) {
+                return true;
+            }
+            socket.setSoTimeout(RESPONSE_TIMEOUT_MILLIS);
+            socket.getOutputStream().write("GET /version HTTP/1.0\r\n\r\n".getBytes(StandardCharsets.US_ASCII));
+            return socket.getInputStream().read() >= 0;
         } catch (IOException _) {
             return false;
         }
