@@ -240,6 +240,7 @@ public final class CatalogStore implements AutoCloseable {
     ///
     /// @throws IOException if etcd is unavailable
     public ClusterView refresh() throws IOException, InterruptedException {
+        Catalog before = stored;
         String head;
         try {
             head = value(etcd.call("kv/range", key(CATALOG + Catalog.HEAD)));
@@ -247,8 +248,11 @@ public final class CatalogStore implements AutoCloseable {
             throw new IOException(describeOutage(String.valueOf(e.getMessage())), e);
         }
         long version = Catalog.versionOf(head);
+        // If etcd has been restored, the mirror has the lost catalog until it lists the keys again.
+        boolean regressed = version < Catalog.versionOf(before.head());
         boolean arrived = await(
                 _ -> outage == null
+                        && !(regressed && stored.hasHeadOf(before))
                         && (head.isEmpty() ? stored.head().isEmpty() : Catalog.versionOf(stored.head()) >= version),
                 WATCH_TIMEOUT);
         if (!arrived) {
