@@ -25,6 +25,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The commands that create, show, change and delete volumes.
 final class VolumeCommands {
+    private static final Duration IN_SYNC_TIMEOUT = Duration.ofSeconds(5);
     private static final Duration RESIZE_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration VERIFY_TIMEOUT = Duration.ofMinutes(2);
     private static final Duration CLEAN_UP_TIMEOUT = Duration.ofSeconds(10);
@@ -201,6 +202,8 @@ final class VolumeCommands {
         } else if (caller != null) {
             caller.whenGone(() -> creation.abandon(id));
         }
+        // This host can see the complete in-sync set in etcd before the primary has received etcd's reply.
+        VolumeStatus _ = poll(request.name(), it -> it.inSync() >= it.replicas(), IN_SYNC_TIMEOUT);
     }
 
     private static int count(long replicas) {
