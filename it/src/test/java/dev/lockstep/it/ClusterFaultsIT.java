@@ -160,11 +160,16 @@ class ClusterFaultsIT {
                 cluster.join(cluster.configure("c", SIZE, "key", cluster.etcd.arbiterOptions()));
                 client.drain(first, true, false);
                 cluster.awaitStored("vm1", Set.of(second, "c"));
+                // As `cluster remove` does, wait until the host that runs the command has seen the new members.
+                await().atMost(Duration.ofMinutes(1))
+                        .until(() -> client.status().hosts().stream()
+                                .anyMatch(it -> it.name().equals(first) && it.replicas() == 0));
                 client.remove(first, false);
                 assertRejected("c has only 0 MiB of its capacity left", () -> client.create("vm2", SIZE, 2));
                 cluster.awaitAttention(first, "it has been removed");
 
                 cluster.stop("c");
+                cluster.awaitOffline("c");
                 write(disk, 2);
                 assertRejected("only current copy", () -> client.remove(second, true));
                 client.remove("c", true);

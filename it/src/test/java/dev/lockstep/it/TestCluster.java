@@ -109,6 +109,11 @@ final class TestCluster implements AutoCloseable {
     /// Removes the presence of a host that cannot reach etcd, as the expiry of its lease would.
     void endLease(String host) {
         String _ = etcd.control("del lockstep/cluster/online/" + host);
+        awaitOffline(host);
+    }
+
+    /// Waits until the other hosts have seen that the lease of a host has ended.
+    void awaitOffline(String host) {
         services.forEach((other, service) -> await().atMost(TIMEOUT)
                 .until(() ->
                         other.equals(host) || !service.store().view().online().containsKey(host)));
