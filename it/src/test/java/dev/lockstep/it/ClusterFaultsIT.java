@@ -343,6 +343,10 @@ class ClusterFaultsIT {
             }
 
             cluster.awaitAttention("a", "run `lockstep cluster recover`");
+            // The view has the saved catalog before the pool counts as present.
+            await().atMost(Duration.ofMinutes(1))
+                    .until(() ->
+                            cluster.on("a").status().attention().stream().noneMatch(it -> it.contains("its pool:")));
             assertEquals(new ClusterClient.Recovery(true, 1, 1), cluster.on("a").recover(false));
             try (RemoteDevice disk = cluster.open("a", "vm1")) {
                 assertWritten(disk, 1);
