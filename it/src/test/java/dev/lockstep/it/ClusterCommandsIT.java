@@ -170,10 +170,10 @@ class ClusterCommandsIT {
         String primary = json("alpha", "volume status vm1").path("primary").asText();
         assertEquals(
                 0, json("alpha", "cluster drain " + primary).path("primaries").asInt());
+        assertTrue(json("alpha", "volume status vm1").path("primary").isTextual());
         assertEquals(
                 "active",
                 json("alpha", "cluster resume " + primary).path("mode").asText());
-        // The drain ends when the old primary has given up its role. Its successor still needs etcd then.
         run("alpha", "volume status vm1 --wait").expectSuccess();
         run("alpha", "volume delete vm2").expectSuccess();
         assertEquals(List.of("vm1"), volumeNames("alpha"));

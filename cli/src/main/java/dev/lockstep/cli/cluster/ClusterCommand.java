@@ -3,6 +3,7 @@ package dev.lockstep.cli.cluster;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -10,6 +11,7 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.stream.Stream;
 import picocli.CommandLine.Command;
@@ -97,8 +99,16 @@ public final class ClusterCommand implements Callable<Integer> {
                                     .formatted(Names.quote(host))));
         }
 
-        /// Waits until the host has no guests, no primaries and, if it is being evacuated, no replicas.
-        final void awaitDrained(ClusterClient client) throws IOException, InterruptedException {
+        /// Drains the host, and waits until it has no guests, no primaries and, if it is being evacuated, no replicas.
+        /// The volumes of which it was the primary must serve again, because they depend on it until then.
+        final void drainAndWait(ClusterClient client, boolean replicas, boolean force)
+                throws IOException, InterruptedException {
+            List<String> handedOver = client.status().volumes().stream()
+                    .filter(volume ->
+                            host.equals(volume.primary()) && volume.health() != VolumeStatus.Health.UNAVAILABLE)
+                    .map(VolumeStatus::id)
+                    .toList();
+            client.drain(host, replicas, force);
             await(() -> {
                 ClusterStatus status = client.status();
                 ClusterStatus.HostStatus drained = find(status);
@@ -127,7 +137,14 @@ public final class ClusterCommand implements Callable<Integer> {
                                             .map(volume -> "; " + StatusText.progress(volume))
                                             .orElse(""));
                 }
-                return drained.primaries() == 0 ? "" : "%s has %d primaries left".formatted(host, drained.primaries());
+                if (drained.primaries() > 0) {
+                    return "%s has %d primaries left".formatted(host, drained.primaries());
+                }
+                return status.volumes().stream()
+                        .filter(it -> handedOver.contains(it.id()) && it.health() == VolumeStatus.Health.UNAVAILABLE)
+                        .findFirst()
+                        .map(volume -> "the volume %s waits for its new primary".formatted(volume.name()))
+                        .orElse("");
             });
         }
 
@@ -156,9 +173,10 @@ public final class ClusterCommand implements Callable<Integer> {
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            client.drain(host, replicas, force);
             if (wait.waits()) {
-                awaitDrained(client);
+                drainAndWait(client, replicas, force);
+            } else {
+                client.drain(host, replicas, force);
             }
             printHost(
                     client,
@@ -196,8 +214,7 @@ public final class ClusterCommand implements Callable<Integer> {
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
             if (!force) {
-                client.drain(host, true, false);
-                awaitDrained(client);
+                drainAndWait(client, true, false);
             }
             int before = client.status().fault() == null ? client.etcdMembers().size() : 0;
             try {
