@@ -20,7 +20,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Predicate;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The commands that create, show, change and delete volumes.
@@ -28,7 +27,6 @@ final class VolumeCommands {
     private static final Duration IN_SYNC_TIMEOUT = Duration.ofSeconds(5);
     private static final Duration RESIZE_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration VERIFY_TIMEOUT = Duration.ofMinutes(2);
-    private static final Duration CLEAN_UP_TIMEOUT = Duration.ofSeconds(10);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 
     /// How long a delete waits for clients that are just disconnecting.
@@ -365,14 +363,8 @@ final class VolumeCommands {
                             .orElseThrow(() -> new IOException("it was deleted meanwhile")));
         });
         // The result is then visible in the pools and exports of the hosts that respond.
-        boolean _ = host.store()
-                .await(
-                        view -> Stream.ofNullable(view.catalog().tombstones().get(volume.id()))
-                                .flatMap(tombstone -> tombstone.surplus().stream())
-                                .noneMatch(it -> view.online().containsKey(it)
-                                        && reports.containsKey(it)
-                                        && reports.get(it).poolFault() == null),
-                        CLEAN_UP_TIMEOUT);
+        creation.awaitCleanUp(
+                name, it -> reports.containsKey(it) && reports.get(it).poolFault() == null);
     }
 
     private static void requireNoGuest(ClusterView view, String name) throws IOException {

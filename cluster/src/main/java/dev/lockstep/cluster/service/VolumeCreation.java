@@ -24,6 +24,7 @@ import org.jspecify.annotations.Nullable;
 final class VolumeCreation implements AutoCloseable {
     private static final Duration TIMEOUT = Duration.ofSeconds(60);
     private static final Duration REPORT_INTERVAL = Duration.ofMillis(500);
+    private static final Duration CLEAN_UP_TIMEOUT = Duration.ofSeconds(10);
     private static final int REPLICAS_DEFAULT = 3;
 
     private final LocalHost host;
@@ -98,6 +99,8 @@ final class VolumeCreation implements AutoCloseable {
 
     private String begin(String name, boolean awaitsAll, Design design) throws IOException, InterruptedException {
         Names.checkVolume(name);
+        // A new replica accepts any primary that calls it by the volume's name.
+        awaitCleanUp(name, _ -> true);
         String id = Names.randomId();
         running.add(id);
         boolean begun = false;
@@ -150,6 +153,17 @@ final class VolumeCreation implements AutoCloseable {
                         .formatted(TIMEOUT.toSeconds(), String.join(", ", volume.hosts())));
             }
         }
+    }
+
+    /// Waits a limited time until the chosen online hosts have deleted their replicas of deleted volumes with a name.
+    void awaitCleanUp(String name, Predicate<String> chosen) throws InterruptedException {
+        boolean _ = host.store()
+                .await(
+                        view -> view.catalog().tombstones().values().stream()
+                                .filter(tombstone -> tombstone.name().equals(name))
+                                .flatMap(tombstone -> tombstone.surplus().stream())
+                                .noneMatch(it -> view.online().containsKey(it) && chosen.test(it)),
+                        CLEAN_UP_TIMEOUT);
     }
 
     private static Optional<VolumeRecord> find(ClusterView view, String name, String id) {
