@@ -8,6 +8,7 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.BitSet;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 
@@ -78,13 +79,29 @@ public final class WriteIntentBitmap implements Closeable {
         return log.nextMarked(from);
     }
 
+    /// Returns the first marked region from `from` to before `end`, or `end` if there is none.
+    public long nextMarked(long from, long end) {
+        return log.marks().nextSet(from, end);
+    }
+
+    /// Returns the first unmarked region from `from` to before `end`, or `end` if there is none.
+    public long nextUnmarked(long from, long end) {
+        return log.marks().nextClear(from, end);
+    }
+
+    /// Returns the number of marked regions.
+    public long markedRegions() {
+        return log.marks().count();
+    }
+
     /// Sets the bits of all clusters in marked regions.
     ///
     /// @param clusterBytes a power of two, at most [WriteIntentFile#REGION_BYTES]
     public void addMarkedTo(ClusterBitmap clusters, int clusterBytes) {
         long perRegion = WriteIntentFile.REGION_BYTES / clusterBytes;
-        for (long region = nextMarked(0); region < regions(); region = nextMarked(region + 1)) {
-            clusters.set(region * perRegion, Math.min(clusters.size(), (region + 1) * perRegion));
+        for (long region = nextMarked(0), end; region < regions(); region = nextMarked(end)) {
+            end = nextUnmarked(region + 1, regions());
+            clusters.set(region * perRegion, Math.min(clusters.size(), end * perRegion));
         }
     }
 
@@ -99,7 +116,7 @@ public final class WriteIntentBitmap implements Closeable {
             return;
         }
         long previous = offset / WriteIntentFile.REGION_BYTES - 1;
-        boolean isSequential = previous >= 0 && log.nextMarked(previous) == previous;
+        boolean isSequential = previous >= 0 && log.marks().get(previous);
         long ahead = isSequential ? (long) REGIONS_AHEAD * WriteIntentFile.REGION_BYTES : 0;
         long began = System.nanoTime();
         long unit = width.regions(began) * WriteIntentFile.REGION_BYTES;
@@ -154,6 +171,18 @@ public final class WriteIntentBitmap implements Closeable {
     /// Clears the mark of a region that is in sync. No write to it may be in progress.
     public void clear(long region) {
         log.clear(region);
+    }
+
+    /// Returns the marked regions from `from` to before `to` that have not been written since the previous call for
+    /// them. Bit 0 is the region `from`.
+    public BitSet idleRegions(long from, long to) {
+        return log.idleRegions(from, to);
+    }
+
+    /// Clears the marks of the regions from `from` to before `to`, which are in sync. No write to them may be in
+    /// progress.
+    public void clear(long from, long to) {
+        log.clear(from, to);
     }
 
     /// Stores the cleared marks.

@@ -146,12 +146,11 @@ public final class WriteIntentFile implements Closeable {
         for (int disk = starts.length; disk >= 0; disk--) {
             long moved = now[disk] - before[disk];
             long end = before[disk + 1];
-            for (long region = Math.ceilDiv(end, REGION_BYTES) - 1; region >= before[disk] / REGION_BYTES; region--) {
-                if (durable.get(region)) {
-                    note(
-                            Math.max(before[disk], region * REGION_BYTES) + moved,
-                            Math.min(end, (region + 1) * REGION_BYTES) + moved);
-                }
+            long last = Math.ceilDiv(end, REGION_BYTES);
+            long first = durable.nextSet(before[disk] / REGION_BYTES, last);
+            for (long after; first < last; first = durable.nextSet(after, last)) {
+                after = durable.nextClear(first, last);
+                note(Math.max(before[disk], first * REGION_BYTES) + moved, Math.min(end, after * REGION_BYTES) + moved);
             }
             note(end + moved, now[disk + 1]);
         }
@@ -220,9 +219,7 @@ public final class WriteIntentFile implements Closeable {
 
     /// Clears all marks and sets the baseline: the disk equals that replica. No write may be in progress.
     public void settle(UUID copy) throws BlockException {
-        for (long region = nextMarked(0); region < regions(); region = nextMarked(region + 1)) {
-            clear(region);
-        }
+        clear(0, regions());
         flush();
         name(copy);
     }
@@ -270,13 +267,39 @@ public final class WriteIntentFile implements Closeable {
         return !written.clear(region);
     }
 
+    /// Returns the marked regions from `from` to before `to` that have not been written since the previous call for
+    /// them. Bit 0 is the region `from`.
+    BitSet idleRegions(long from, long to) {
+        BitSet idle = new BitSet();
+        for (long at = marked.nextSet(from, to), end; at < to; at = marked.nextSet(end, to)) {
+            end = marked.nextClear(at + 1, to);
+            idle.set((int) (at - from), (int) (end - from));
+        }
+        for (long at = written.nextSet(from, to), end; at < to; at = written.nextSet(end, to)) {
+            end = written.nextClear(at + 1, to);
+            written.clear(at, end);
+            idle.clear((int) (at - from), (int) (end - from));
+        }
+        return idle;
+    }
+
+    /// Returns the marks in memory, which the caller must not change.
+    ClusterBitmap marks() {
+        return marked;
+    }
+
     /// Clears the mark of a region that is in sync. No write to it may be in progress. The next sync stores the
     /// change.
     public void clear(long region) {
+        clear(region, region + 1);
+    }
+
+    /// Clears the marks of the regions from `from` to before `to`, as [#clear(long)] does for one.
+    void clear(long from, long to) {
         // The order matters: otherwise a concurrent mark could leave the region durable but unmarked.
-        marked.clear(region);
-        durable.clear(region);
-        changed.set(region / PAGE_BITS);
+        marked.clear(from, to);
+        durable.clear(from, to);
+        changed.set(from / PAGE_BITS, Math.ceilDiv(to, PAGE_BITS));
     }
 
     /// Stores the cleared marks.
@@ -337,8 +360,9 @@ public final class WriteIntentFile implements Closeable {
                 found.set(0, sectorBits);
                 damaged += end - first;
             }
-            for (int bit = found.nextSetBit(0); bit >= 0 && first + bit < end; bit = found.nextSetBit(bit + 1)) {
-                marked.set(first + bit);
+            for (int bit = found.nextSetBit(0), after; bit >= 0 && first + bit < end; bit = found.nextSetBit(after)) {
+                after = found.nextClearBit(bit);
+                marked.set(first + bit, Math.min(end, first + after));
             }
         }
         durable.setAll(marked);

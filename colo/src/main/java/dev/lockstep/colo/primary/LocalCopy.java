@@ -58,7 +58,7 @@ final class LocalCopy {
     /// Reads a range, and returns the error if it is one that a rewrite may cure. The buffer's position then stays.
     @Nullable
     BlockException tryRead(long offset, ByteBuffer target) throws BlockException {
-        if (outOfSync.hasMembers()) {
+        if (outOfSync.tracking().rules().repairsReads()) {
             try {
                 unreported.read(offset, target.duplicate());
                 target.position(target.limit());

@@ -33,7 +33,7 @@ final class MarkingFilter extends FilterDevice {
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        if (!outOfSync.hasMembers()) {
+        if (!outOfSync.tracking().rules().marksOnSecondary()) {
             return child.writeNow(offset, source);
         }
         try (var range = outOfSync.ranges.tryExclusive(offset, source.remaining())) {
@@ -42,7 +42,7 @@ final class MarkingFilter extends FilterDevice {
     }
 
     private void change(long offset, long length, IoGuard.Io io) throws BlockException {
-        if (!outOfSync.hasMembers()) {
+        if (!outOfSync.tracking().rules().marksOnSecondary()) {
             io.run();
             return;
         }

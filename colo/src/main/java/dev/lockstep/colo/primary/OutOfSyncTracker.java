@@ -1,11 +1,13 @@
 package dev.lockstep.colo.primary;
 
+import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
@@ -17,31 +19,25 @@ import java.util.BitSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.ReentrantLock;
-import java.util.stream.IntStream;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/// Tracks the clusters that may be out of sync: those written since the last flush that succeeded on
-/// both nodes, and those that a resync has yet to copy. Thread-safe.
+/// Tracks the ranges of a disk that may be out of sync. Thread-safe.
 ///
-/// A write is added when both disks have finished it, before it is acknowledged. A flush sets the
-/// current set aside and starts an empty one. If it succeeds on both nodes the old set is discarded;
-/// otherwise it is merged back. A resync keeps its clusters in a set that no flush discards.
+/// This class holds what both protocols share: the write-intent bitmap and the locks of the writers. The rest is a
+/// [Tracking], which is a [PairTracking] until [#useMembers] converts it to a [MemberTracking].
 ///
-/// The write-intent bitmap is a coarser, durable superset, from which tracking resumes after a crash.
-///
-/// **Members.** On a volume with members only the write-intent bitmap counts. Every member marks it before it writes
-/// to its disk, so two members differ only within the union of their marks. Only [#sweep] clears marks there.
+/// Regions are handled in runs, so the cost follows the number of runs and not the size of the disk.
 ///
 /// @hidden
 public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// The granularity of tracking and resync.
     static final int CLUSTER_BYTES = 64 << 10;
 
-    /// The minimum interval for clearing marks after a store, so that an occasionally written region costs at most
-    /// one sync in it.
-    private static final long CLEAR_INTERVAL_NANOS = TimeUnit.MINUTES.toNanos(1);
+    private static final long REGION_CLUSTERS = REGION_BYTES / CLUSTER_BYTES;
+
+    /// The most regions that [#forEachUnused] locks at once, because a writer may wait for them: 16 GiB.
+    private static final int LOCKED_REGIONS_MAX = 4096;
 
     /// A writer locks its range from before it marks it until it has added it.
     final RangeLock ranges = new RangeLock();
@@ -49,34 +45,15 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     /// The clusters in which a local write failed, so that the disks may differ.
     final ClusterBitmap differing;
 
-    /// Guards: `aside`, `uncopied`, every change of `current`, and the clearing of a mark.
-    private final ReentrantLock lock = new ReentrantLock();
+    final long diskBytes;
 
     /// Keeps marks from being cleared while the baseline changes.
     private final Semaphore baseline = new Semaphore(1);
 
-    /// The sets of the flushes in progress, and [#uncopied].
-    private final List<ClusterBitmap> aside = new ArrayList<>();
-
-    /// The clusters that the peer gets only from a resync.
-    private ClusterBitmap uncopied;
-
-    private final long diskBytes;
-    private volatile ClusterBitmap current;
-    private volatile boolean peerHoldsRest;
-
-    /// Whether [#invalidate] has been called since the peer was last in sync.
-    private volatile boolean invalidated;
-
     /// Null if the bitmap's file cannot be written.
     private final @Nullable PairIntentLog log;
 
-    private long clearedNanos = System.nanoTime();
-
-    private volatile boolean hasMembers;
-
-    /// The marked regions that were idle in the last sweep. Guarded by `baseline`.
-    private BitSet idleInLastSweep = new BitSet();
+    private volatile Tracking tracking;
 
     /// Creates an empty tracker without a write-intent bitmap.
     OutOfSyncTracker(long diskBytes) {
@@ -86,13 +63,8 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     OutOfSyncTracker(long diskBytes, @Nullable PairIntentLog log) {
         this.diskBytes = diskBytes;
         this.log = log;
-        this.current = emptySet(diskBytes);
         this.differing = emptySet(diskBytes);
-        this.uncopied = emptySet(diskBytes);
-        aside.add(uncopied);
-        if (log != null && log.lastSyncedGeneration().isPresent()) {
-            log.addTo(current);
-        }
+        this.tracking = new PairTracking(this);
     }
 
     /// Opens the write-intent bitmap and resumes tracking from it.
@@ -109,13 +81,17 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
     }
 
     /// Follows the rules for a volume with members from now on. Call it before the first baseline of such a volume is
-    /// set: that marks every region, including those of the unmarked writes that are in flight now.
+    /// set: that marks every region, including those of the unmarked writes that are in flight now. One thread at a
+    /// time may call it.
     public void useMembers() {
-        hasMembers = true;
+        if (tracking instanceof PairTracking pair) {
+            tracking = pair.convert();
+        }
     }
 
-    boolean hasMembers() {
-        return hasMembers;
+    /// Returns the tracking of the present protocol.
+    Tracking tracking() {
+        return tracking;
     }
 
     /// Returns a view of a secondary's target that marks each write on a volume with members.
@@ -137,182 +113,115 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         baseline.acquireUninterruptibly();
         try {
             // A crash right after the change must not turn a partial resync into a full one.
-            return log != null && log.rebase(lastSynced, !hasMembers && isAllUncopied());
+            return log != null && log.rebase(lastSynced, tracking.hasUnmarkedClusters());
         } finally {
             baseline.release();
         }
     }
 
-    /// Whether a resync should compare checksums: always with members, and in a pair if no bitmap applied.
-    boolean needsChecksums() {
-        return hasMembers || invalidated;
-    }
-
-    /// Whether [#invalidate] may have added clusters that have no mark.
-    private boolean isAllUncopied() {
-        lock.lock();
-        try {
-            return uncopied.count() == uncopied.size();
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Clears the marks of regions that the peer has, at most once a minute unless `all` is set. It is called
+    /// Clears the marks of regions that the peer of a pair has, at most once a minute unless `all` is set. It is called
     /// after each store of a record.
     public void compact(boolean all) throws BlockException {
-        if (all || System.nanoTime() - clearedNanos > CLEAR_INTERVAL_NANOS) {
-            clearMarks(all ? marked(0, diskBytes) : idleRegions());
-            clearedNanos = System.nanoTime();
-        }
-    }
-
-    /// Returns the marked regions that end in a range of bytes.
-    BitSet marked(long from, long to) {
-        long end = to == diskBytes ? Math.ceilDiv(to, WriteIntentFile.REGION_BYTES) : to / WriteIntentFile.REGION_BYTES;
-        return log == null ? new BitSet() : log.marked(from / WriteIntentFile.REGION_BYTES, end);
-    }
-
-    /// Returns the size of the regions that the write-intent bitmap marks.
-    public long markedBytes() {
-        return (long) marked(0, diskBytes).cardinality() * WriteIntentFile.REGION_BYTES;
-    }
-
-    /// Returns the marked regions that have not been written since the previous call.
-    BitSet idleRegions() {
-        return log == null || hasMembers ? new BitSet() : log.idleRegions();
-    }
-
-    /// Whether one of the regions has a write that no flush has covered yet.
-    boolean hasUnflushed(BitSet regions) {
-        return regions.stream().anyMatch(region -> !noneIn(current, region));
-    }
-
-    /// Durably clears the marks of those of the regions that are in sync in a pair.
-    void clearMarks(BitSet regions) throws BlockException {
-        if (log == null || hasMembers) {
-            return;
-        }
-        baseline.acquireUninterruptibly();
-        try {
-            regions.stream().forEach(region -> clearIfInSync(log, region));
-        } finally {
-            baseline.release();
-        }
-        log.flush();
-    }
-
-    private void clearIfInSync(PairIntentLog marks, int region) {
-        lock.lock();
-        try (var idle = ranges.tryShared((long) region * WriteIntentFile.REGION_BYTES, WriteIntentFile.REGION_BYTES)) {
-            if (idle != null
-                    && !hasMembers
-                    && noneIn(current, region)
-                    && noneIn(differing, region)
-                    && aside.stream().allMatch(set -> noneIn(set, region))) {
-                marks.clear(region);
-            }
-        } finally {
-            lock.unlock();
-        }
+        tracking.compact(all);
     }
 
     /// Durably clears the marks of the regions that were idle in this sweep and in the previous one. Every member has
     /// flushed the writes that were in flight after the previous sweep.
     public void sweep() throws BlockException {
+        tracking.sweep();
+    }
+
+    /// Forgets all ranges, on the secondary of a pair whose primary has taken note of them.
+    public void clear() {
+        tracking.clear();
+    }
+
+    /// Returns the marked regions that end in a range of bytes.
+    BitSet marked(long from, long to) {
+        long end = to == diskBytes ? Math.ceilDiv(to, REGION_BYTES) : to / REGION_BYTES;
+        return log == null ? new BitSet() : log.marked(from / REGION_BYTES, end);
+    }
+
+    /// Returns the size of the regions that the write-intent bitmap marks.
+    public long markedBytes() {
+        return log == null ? 0 : log.markedRegions() * REGION_BYTES;
+    }
+
+    /// Returns the marked regions that have not been written since the previous call.
+    BitSet idleRegions() {
+        return log == null ? new BitSet() : log.idleRegions(0, Math.ceilDiv(diskBytes, REGION_BYTES));
+    }
+
+    /// Runs a task that clears marks while the baseline stays, and stores the result. Does nothing without a bitmap.
+    void clearMarks(Consumer<PairIntentLog> task) throws BlockException {
         if (log == null) {
             return;
         }
         baseline.acquireUninterruptibly();
         try {
-            BitSet idle = new BitSet();
-            marked(0, diskBytes).stream().filter(region -> sweep(log, region)).forEach(idle::set);
-            idleInLastSweep = idle;
+            task.accept(log);
         } finally {
             baseline.release();
         }
         log.flush();
     }
 
-    /// Returns whether a marked region is idle and keeps its mark.
-    private boolean sweep(PairIntentLog marks, int region) {
-        try (var unused =
-                ranges.tryShared((long) region * WriteIntentFile.REGION_BYTES, WriteIntentFile.REGION_BYTES)) {
-            boolean idle = unused != null && marks.isIdle(region) && noneIn(differing, region);
-            if (idle && idleInLastSweep.get(region)) {
-                marks.clear(region);
-                return false;
+    /// Receives the regions from `from` to before `to`.
+    interface Run {
+        void accept(int from, int to);
+    }
+
+    /// Handles the regions from `from` to before `to`, or returns false to receive each half of them.
+    interface DivisibleRun {
+        boolean handle(int from, int to);
+    }
+
+    /// Passes on each run of set bits.
+    static void forEachRun(BitSet regions, Run run) {
+        for (int from = regions.nextSetBit(0), to; from >= 0; from = regions.nextSetBit(to)) {
+            to = regions.nextClearBit(from);
+            run.accept(from, to);
+        }
+    }
+
+    /// Passes on those of the regions that are not being written. No write to a run begins while it is handled.
+    void forEachUnused(BitSet regions, DivisibleRun run) {
+        forEachRun(regions, (from, to) -> divide(from, to, run));
+    }
+
+    private void divide(int from, int to, DivisibleRun run) {
+        if (to - from <= LOCKED_REGIONS_MAX) {
+            try (var unused = ranges.tryShared((long) from * REGION_BYTES, (long) (to - from) * REGION_BYTES)) {
+                if ((unused != null && run.handle(from, to)) || to - from == 1) {
+                    return;
+                }
             }
-            return idle;
         }
+        int middle = (from + to) >>> 1;
+        divide(from, middle, run);
+        divide(middle, to, run);
     }
 
-    private static boolean noneIn(ClusterBitmap set, int region) {
-        long clusters = WriteIntentFile.REGION_BYTES / CLUSTER_BYTES;
-        return set.noneSet(region * clusters, Math.min(set.size(), (region + 1) * clusters));
+    /// Returns the parts of the disk that some regions cover.
+    List<Side.Range> ranges(BitSet regions) {
+        List<Side.Range> covered = new ArrayList<>();
+        forEachRun(regions, (from, to) -> {
+            long offset = (long) from * REGION_BYTES;
+            if (offset < diskBytes) {
+                covered.add(new Side.Range(offset, Math.min(diskBytes, (long) to * REGION_BYTES) - offset));
+            }
+        });
+        return covered;
     }
 
-    /// Forgets all ranges, on a secondary whose primary has taken note of them.
-    public void clear() {
-        replaceUncopied(emptySet(diskBytes));
-        endFlush(beginFlush(), true);
+    /// Whether a set has no cluster of the regions from `from` to before `to`.
+    static boolean noneIn(ClusterBitmap set, int from, int to) {
+        return set.noneSet(from * REGION_CLUSTERS, Math.min(set.size(), to * REGION_CLUSTERS));
     }
 
-    /// Marks every cluster as out of sync. The caller then sets a new baseline, which makes that durable.
-    void invalidate() {
-        ClusterBitmap all = emptySet(diskBytes);
-        all.set(0, all.size());
-        replaceUncopied(all);
-        invalidated = true;
-    }
-
-    /// Returns the clusters that a new resync must copy. In a pair they stay out of sync until it clears them in that
-    /// set.
-    ///
-    /// @param peerRegions the marks of a member; empty if it has no write-intent bitmap
-    ClusterBitmap beginResync(Optional<BitSet> peerRegions) {
-        if (hasMembers) {
-            return union(diverged().map(Diverged::regions), peerRegions);
-        }
-        lock.lock();
-        try {
-            replaceUncopied(all());
-            peerHoldsRest = true;
-            return uncopied;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Returns the clusters in either set of regions, or all clusters if a set is unknown.
-    private ClusterBitmap union(Optional<BitSet> ours, Optional<BitSet> theirs) {
-        ClusterBitmap union = emptySet(diskBytes);
-        if (ours.isEmpty() || theirs.isEmpty()) {
-            union.set(0, union.size());
-            return union;
-        }
-        long clusters = WriteIntentFile.REGION_BYTES / CLUSTER_BYTES;
-        IntStream.concat(ours.get().stream(), theirs.get().stream())
-                .filter(region -> region * clusters < union.size())
-                .forEach(region -> union.set(region * clusters, Math.min(union.size(), (region + 1) * clusters)));
-        return union;
-    }
-
-    /// Records that the peer has everything, although not all of it may be flushed.
-    void peerInSync() {
-        replaceUncopied(emptySet(diskBytes));
-        peerHoldsRest = true;
-        invalidated = false;
-    }
-
-    private void replaceUncopied(ClusterBitmap next) {
-        lock.lock();
-        try {
-            aside.set(aside.indexOf(uncopied), next);
-            uncopied = next;
-        } finally {
-            lock.unlock();
-        }
+    /// Whether a set has every cluster of the regions from `from` to before `to`.
+    static boolean allIn(ClusterBitmap set, int from, int to) {
+        return set.allSet(from * REGION_CLUSTERS, Math.min(set.size(), to * REGION_CLUSTERS));
     }
 
     /// Returns the regions that this node may have written as the primary of a pair without replicating them, or in
@@ -321,31 +230,17 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         return log == null ? Optional.empty() : log.diverged();
     }
 
-    /// Adds the diverged regions from a former primary's reply, so that the resync overwrites them.
+    /// Adds the diverged regions from the reply of a pair's former primary, so that the resync overwrites them.
     public void addDiverged(Message.Reply reply) throws BlockException {
-        if (hasMembers
-                || !(reply instanceof Message.Known known)
-                || known.diverged().isEmpty()) {
-            return;
-        }
-        BitSet regions = known.diverged().get().regions();
-        for (int region = regions.nextSetBit(0);
-                region >= 0 && region < Math.ceilDiv(diskBytes, (long) WriteIntentFile.REGION_BYTES);
-                region = regions.nextSetBit(region + 1)) {
-            long offset = (long) region * WriteIntentFile.REGION_BYTES;
-            change(offset, Math.min(WriteIntentFile.REGION_BYTES, diskBytes - offset));
+        if (reply instanceof Message.Known known && known.diverged().isPresent()) {
+            tracking.addDiverged(known.diverged().get().regions());
         }
     }
 
     /// Adds a range that is changed by something other than a write of the guest.
     public void change(long offset, long length) throws BlockException {
-        // The caller holds no range. A region that is added first keeps its mark, or is marked again.
-        lock.lock();
-        try {
-            add(offset, length);
-        } finally {
-            lock.unlock();
-        }
+        // A region that is added first keeps its mark, or is marked again.
+        tracking.addUnlocked(offset, length);
         begin(offset, length);
     }
 
@@ -361,50 +256,30 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         }
     }
 
-    @Override
-    public void close() throws IOException {
-        if (log != null) {
-            log.close();
-        }
+    /// Adds a range that the disks have finished writing. The caller has locked it in [#ranges].
+    void add(long offset, long length) {
+        tracking.add(offset, length);
+    }
+
+    /// Returns the number of bytes that may be out of sync.
+    public long bytes() {
+        return tracking.bytes();
     }
 
     @Override
     public long nextMarked(long offset) {
-        return peerHoldsRest ? nextNoted(offset) : offset;
-    }
-
-    private long nextNoted(long offset) {
-        lock.lock();
-        try {
-            long cluster = current.nextSet(offset / CLUSTER_BYTES);
-            for (ClusterBitmap set : aside) {
-                cluster = Math.min(cluster, set.nextSet(offset / CLUSTER_BYTES));
-            }
-            return Math.max(offset, cluster * CLUSTER_BYTES);
-        } finally {
-            lock.unlock();
-        }
+        return tracking.nextMarked(offset);
     }
 
     @Override
     public long nextUnmarked(long offset) {
-        if (!peerHoldsRest) {
-            return diskBytes;
-        }
-        lock.lock();
-        try {
-            long cluster = offset / CLUSTER_BYTES;
-            long before;
-            do {
-                before = cluster;
-                cluster = current.nextClear(cluster);
-                for (ClusterBitmap set : aside) {
-                    cluster = set.nextClear(cluster);
-                }
-            } while (cluster != before);
-            return Math.max(offset, cluster * CLUSTER_BYTES);
-        } finally {
-            lock.unlock();
+        return tracking.nextUnmarked(offset);
+    }
+
+    @Override
+    public void close() throws IOException {
+        if (log != null) {
+            log.close();
         }
     }
 
@@ -418,65 +293,8 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         set.set(offset / CLUSTER_BYTES, (offset + length - 1) / CLUSTER_BYTES + 1);
     }
 
-    /// Adds a range. If a flush replaces the current set meanwhile, the range is added to the new one
-    /// too.
-    void add(long offset, long length) {
-        ClusterBitmap set;
-        do {
-            set = current;
-            add(set, offset, length);
-        } while (set != current);
-    }
-
-    /// Sets the current set aside and returns it. Call it before flushing either disk.
-    ClusterBitmap beginFlush() {
-        lock.lock();
-        try {
-            ClusterBitmap before = current;
-            current = emptySet(diskBytes);
-            aside.add(before);
-            return before;
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// @param durable whether both children have flushed
-    void endFlush(ClusterBitmap before, boolean durable) {
-        lock.lock();
-        try {
-            aside.remove(before);
-            if (!durable) {
-                current.setAll(before);
-            }
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Returns the number of bytes that may be out of sync.
-    public long bytes() {
-        if (hasMembers) {
-            return lastSyncedGeneration().isEmpty() ? diskBytes : Math.min(diskBytes, markedBytes());
-        }
-        return bytes(all(), diskBytes);
-    }
-
     /// Returns the size of a set's clusters, at most the size of the disk.
     static long bytes(ClusterBitmap set, long diskBytes) {
         return Math.min(diskBytes, set.count() * CLUSTER_BYTES);
-    }
-
-    /// Returns a snapshot of the clusters that may be out of sync.
-    ClusterBitmap all() {
-        lock.lock();
-        try {
-            ClusterBitmap all = emptySet(diskBytes);
-            all.setAll(current);
-            aside.forEach(all::setAll);
-            return all;
-        } finally {
-            lock.unlock();
-        }
     }
 }

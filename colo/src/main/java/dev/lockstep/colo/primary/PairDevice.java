@@ -18,7 +18,6 @@ import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.primary.AckPolicy.Policy;
 import java.nio.ByteBuffer;
-import java.util.BitSet;
 import java.util.List;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -297,9 +296,9 @@ public final class PairDevice implements BlockDevice, Abortable {
         for (AttachedPeer peer : peers) {
             coversPeers &= peer.hasRecentWrites;
         }
-        ClusterBitmap covered = outOfSync.beginFlush();
+        Tracking.Flush covered = outOfSync.tracking().beginFlush();
         ReplicatedRequest request = ReplicatedRequest.flush().runTogether(peers, local::flush);
-        outOfSync.endFlush(covered, coversPeers && request.succeeded());
+        covered.end(coversPeers && request.succeeded());
         return request.loseFailedPeers(listener);
     }
 
@@ -315,18 +314,6 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (failure != null) {
             throw failure;
         }
-    }
-
-    /// Clears the marks of a pair's write-intent bitmap in the regions that have not been written since the previous
-    /// call. Flushes both disks first if the guest has not.
-    void clearIdleMarks() throws BlockException {
-        BitSet idle = outOfSync.idleRegions();
-        for (AttachedPeer peer : peersInSync()) {
-            if (outOfSync.hasUnflushed(idle)) {
-                flushWith(peer);
-            }
-        }
-        outOfSync.clearMarks(idle);
     }
 
     /// Does nothing: the caller owns the disks.
@@ -345,7 +332,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// Records whether an attached peer is in sync.
     void setInSync(AttachedPeer peer, boolean inSync) {
         if (inSync && !peer.inSync) {
-            outOfSync.peerInSync();
+            outOfSync.tracking().peerInSync();
             peer.hasRecentWrites = true;
         }
         peer.inSync = inSync;

@@ -3,7 +3,6 @@ package dev.lockstep.colo.primary;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DirectorySync;
-import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.machine.Diverged;
@@ -75,27 +74,22 @@ final class PairIntentLog implements AutoCloseable {
     /// Returns the marked regions from `from` to before `to`.
     BitSet marked(long from, long to) {
         BitSet marked = new BitSet();
-        for (long region = log.nextMarked(from); region < to; region = log.nextMarked(region + 1)) {
-            marked.set(Math.toIntExact(region));
+        for (long at = log.nextMarked(from, to), end; at < to; at = log.nextMarked(end, to)) {
+            end = log.nextUnmarked(at + 1, to);
+            marked.set(Math.toIntExact(at), Math.toIntExact(end));
         }
         return marked;
     }
 
-    /// Returns the marked regions that have not been written since the previous call.
-    BitSet idleRegions() {
-        BitSet idle = new BitSet();
-        marked(0, log.regions()).stream().filter(log::isIdle).forEach(idle::set);
-        return idle;
+    /// Returns the number of marked regions.
+    long markedRegions() {
+        return log.markedRegions();
     }
 
-    /// Returns whether a region has not been written since the previous call for it.
-    boolean isIdle(long region) {
-        return log.isIdle(region);
-    }
-
-    /// Adds every cluster of a marked region.
-    void addTo(ClusterBitmap outOfSync) {
-        log.addMarkedTo(outOfSync, OutOfSyncTracker.CLUSTER_BYTES);
+    /// Returns the marked regions from `from` to before `to` that have not been written since the previous call for
+    /// them. Bit 0 is the region `from`.
+    BitSet idleRegions(long from, long to) {
+        return log.idleRegions(from, to);
     }
 
     /// Marks a range that is about to be written to, if that needs no waiting.
@@ -129,10 +123,11 @@ final class PairIntentLog implements AutoCloseable {
         return lastSyncedGeneration.isPresent() && !log.isDisabled();
     }
 
-    /// Clears the mark of a region that is in sync. No write to it may be in progress.
-    void clear(long region) {
+    /// Clears the marks of the regions from `from` to before `to`, which are in sync. No write to them may be in
+    /// progress.
+    void clear(long from, long to) {
         if (!log.isDisabled()) {
-            log.clear(region);
+            log.clear(from, to);
         }
     }
 

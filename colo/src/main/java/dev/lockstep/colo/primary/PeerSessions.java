@@ -180,7 +180,7 @@ final class PeerSessions {
     private Event outcome(AttachedPeer peer, ResyncTask resync) {
         Optional<RemoteDevice> checksums = Optional.empty();
         try {
-            checksums = pair.outOfSync().needsChecksums() ? openChecksums(peer) : Optional.empty();
+            checksums = pair.outOfSync().tracking().needsChecksums() ? openChecksums(peer) : Optional.empty();
             checksums.map(Gate::new).ifPresent(peer::setChecksums);
             resync.run();
             return new Event.Copied(peer.session);

@@ -95,24 +95,16 @@ public final class PrimaryExecutor implements AutoCloseable {
     }
 
     private Duration clearPause(Settings settings) {
-        return settings.clearInterval().dividedBy(hasMembers() ? 2 : 1);
+        return tracking().clearPause(settings.clearInterval());
     }
 
-    private boolean hasMembers() {
-        return pair.outOfSync().hasMembers();
+    private Tracking tracking() {
+        return pair.outOfSync().tracking();
     }
 
-    /// With members the state machine clears marks by sweeps. The modes other than `sync` clear them at checkpoints,
-    /// because `--keep-diverged` must find the writes that a failover to the checkpoint drops.
     private void clearIdleMarks() {
         try {
-            if (hasMembers()) {
-                if (pair.outOfSync().markedBytes() > 0) {
-                    post.accept(new Event.Marked());
-                }
-            } else if (mode == Mode.SYNC) {
-                pair.clearIdleMarks();
-            }
+            tracking().clearIdleMarks(pair, mode, post);
         } catch (BlockException e) {
             // The disk or the peer has reported the failure to the state machine.
             LOG.debug("cannot clear the write-intent bitmap: {}", reason(e));
@@ -194,7 +186,7 @@ public final class PrimaryExecutor implements AutoCloseable {
             case Action.ShutGuest() -> shutGuest();
             case Action.OpenGuest() -> openGuest();
             case Action.FailRemote(Optional<Nonce> session, String reason) -> sessions.end(session, reason);
-            case Action.InvalidatePeer() -> pair.outOfSync().invalidate();
+            case Action.InvalidatePeer() -> tracking().invalidate();
             case Action.StartCopy(Nonce session, Optional<BitSet> peerRegions) ->
                 sessions.startResync(session, peerRegions);
             default -> {
@@ -269,11 +261,11 @@ public final class PrimaryExecutor implements AutoCloseable {
         pair.reconcile();
         ReplicatedRequest flush = pair.flush(pair.peers());
         pauses.flushed();
-        endFlush(ticket, flush, !hasMembers());
+        endFlush(ticket, flush, tracking().rules().flushNeedsPeers());
     }
 
     private void flushAttached(long ticket) {
-        endFlush(ticket, pair.flush(pair.peers()), !hasMembers());
+        endFlush(ticket, pair.flush(pair.peers()), tracking().rules().flushNeedsPeers());
     }
 
     private void flushMembers(long ticket, Set<Nonce> members) {

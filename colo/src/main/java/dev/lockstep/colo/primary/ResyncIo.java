@@ -87,7 +87,7 @@ final class ResyncIo {
     /// Copies the out-of-sync clusters that differ from the peer to the local disk. The guest is held, and the
     /// clusters stay out of sync.
     void copyBack() throws BlockException {
-        ClusterBitmap marked = outOfSync.all();
+        ClusterBitmap marked = outOfSync.tracking().all();
         ByteBuffer ours = CopyBuffers.allocate(COPY_BACK_CLUSTERS * OutOfSyncTracker.CLUSTER_BYTES);
         ByteBuffer theirs = CopyBuffers.allocate(ours.capacity());
         long first = marked.nextSet(0);

@@ -94,7 +94,7 @@ final class ResyncTask {
     void run() throws BlockException {
         // Writes that begin after the peer was attached reach both disks.
         pair.awaitWritesInFlight();
-        uncopied = pair.outOfSync().beginResync(peerRegions);
+        uncopied = pair.outOfSync().tracking().beginResync(peerRegions);
         replica.hasRecentWrites = true;
         totalBytes = OutOfSyncTracker.bytes(uncopied, pair.size());
         Periodic saving = new Periodic("colo-copy-save", SAVE_INTERVAL, this::saveOrStop);
@@ -120,7 +120,7 @@ final class ResyncTask {
         if (offset > savedBytes) {
             pair.flushWith(replica);
             uncopied.clear(0, Math.ceilDiv(offset, OutOfSyncTracker.CLUSTER_BYTES));
-            pair.outOfSync().clearMarks(pair.outOfSync().marked(savedBytes, offset));
+            pair.outOfSync().tracking().resynced(savedBytes, offset);
             savedBytes = offset;
         }
     }

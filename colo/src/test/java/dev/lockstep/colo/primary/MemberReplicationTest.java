@@ -15,6 +15,7 @@ import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.machine.Acknowledgement;
+import dev.lockstep.colo.machine.Mode;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
@@ -109,8 +110,8 @@ class MemberReplicationTest {
         assertEquals(2 * REGION, first.doneBytes());
         assertEquals(Members.SIZE, second.doneBytes());
         volume.device.flush();
-        volume.device.clearIdleMarks();
-        volume.device.clearIdleMarks();
+        volume.a.marks.tracking().clearIdleMarks(volume.device, Mode.SYNC, _ -> {});
+        volume.a.marks.tracking().clearIdleMarks(volume.device, Mode.SYNC, _ -> {});
         volume.a.marks.clear();
         volume.a.marks.compact(true);
         assertEquals(REGION, volume.a.marks.markedBytes());

@@ -12,7 +12,6 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.FaultDevice;
@@ -44,7 +43,7 @@ class PairDeviceTest {
     }
 
     private static ResyncTask fullResync(PairDevice device, AttachedPeer replica) {
-        device.outOfSync().invalidate();
+        device.outOfSync().tracking().invalidate();
         return new ResyncTask(device, replica, Optional.empty());
     }
 
@@ -170,13 +169,13 @@ class PairDeviceTest {
                 new MetaContext.Status(OutOfSyncTracker.CLUSTER_BYTES, 1),
                 new MetaContext.Status(size - 2 * OutOfSyncTracker.CLUSTER_BYTES, 0));
         assertEquals(written, context.statuses(0, size));
-        ClusterBitmap before = pair.outOfSync().beginFlush();
+        Tracking.Flush before = pair.outOfSync().tracking().beginFlush();
         assertEquals(written, context.statuses(0, size), "while both nodes flush");
-        pair.outOfSync().endFlush(before, true);
+        before.end(true);
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
         Peers.detachAll(pair);
         Peers.attach(pair, new MemoryDevice("fresh", size));
-        pair.outOfSync().invalidate();
+        pair.outOfSync().tracking().invalidate();
         assertEquals(List.of(new MetaContext.Status(size, 1)), context.statuses(0, size));
         pair.setInSync(pair.peers().getFirst(), true);
         assertEquals(List.of(new MetaContext.Status(size, 0)), context.statuses(0, size));
@@ -233,7 +232,7 @@ class PairDeviceTest {
         FilterDevice peer = new FilterDevice(new Gate(far)) {
             @Override
             public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-                pair.outOfSync().endFlush(pair.outOfSync().beginFlush(), true);
+                pair.outOfSync().tracking().beginFlush().end(true);
                 super.write(offset, source, flags);
             }
         };
@@ -340,7 +339,7 @@ class PairDeviceTest {
         ResyncTask late = fullResync(pair, Peers.attach(pair, far));
         Peers.detachAll(pair);
         AttachedPeer replica = Peers.attach(pair, next);
-        pair.outOfSync().invalidate();
+        pair.outOfSync().tracking().invalidate();
         late.run();
         assertEquals(0, next.writes.get());
         assertFalse(replica.inSync || replica.hasRecentWrites);

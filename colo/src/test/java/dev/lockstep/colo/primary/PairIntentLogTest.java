@@ -39,7 +39,7 @@ class PairIntentLogTest {
         file = Files.createFile(directory.resolve("disk.regions"));
         log = new PairIntentLog(file, WriteIntentFile.open(device, DISK_BYTES), IoGuard.NONE, DISK_BYTES);
         assertTrue(log.rebase(LAST_SYNCED, false));
-        log.marked(0, DISK_BYTES / WriteIntentFile.REGION_BYTES).stream().forEach(log::clear);
+        log.clear(0, DISK_BYTES / WriteIntentFile.REGION_BYTES);
         log.flush();
         broken = device.add(Fault.error(Kind.IO).on(Operation.FLUSH));
     }
