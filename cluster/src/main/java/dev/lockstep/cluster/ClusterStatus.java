@@ -31,6 +31,7 @@ public record ClusterStatus(
     /// @param freeBytes the free space of the pool's file system; 0 if unknown
     /// @param provisionedBytes the sum of its replicas' sizes
     /// @param replicas how many volumes have it as a member, or are to
+    /// @param leased whether it holds its lease in etcd, without which it receives no replicas
     public record HostStatus(
             String name,
             String zone,
@@ -41,5 +42,6 @@ public record ClusterStatus(
             long freeBytes,
             long provisionedBytes,
             int replicas,
-            int primaries) {}
+            int primaries,
+            boolean leased) {}
 }

@@ -160,16 +160,11 @@ class ClusterFaultsIT {
                 cluster.join(cluster.configure("c", SIZE, "key", cluster.etcd.arbiterOptions()));
                 client.drain(first, true, false);
                 cluster.awaitStored("vm1", Set.of(second, "c"));
-                // As `cluster remove` does, wait until the host that runs the command has seen the new members.
-                await().atMost(Duration.ofMinutes(1))
-                        .until(() -> client.status().hosts().stream()
-                                .anyMatch(it -> it.name().equals(first) && it.replicas() == 0));
                 client.remove(first, false);
                 assertRejected("c has only 0 MiB of its capacity left", () -> client.create("vm2", SIZE, 2));
                 cluster.awaitAttention(first, "it has been removed");
 
                 cluster.stop("c");
-                cluster.awaitOffline("c");
                 write(disk, 2);
                 assertRejected("only current copy", () -> client.remove(second, true));
                 client.remove("c", true);
@@ -343,10 +338,6 @@ class ClusterFaultsIT {
             }
 
             cluster.awaitAttention("a", "run `lockstep cluster recover`");
-            // The view has the saved catalog before the pool counts as present.
-            await().atMost(Duration.ofMinutes(1))
-                    .until(() ->
-                            cluster.on("a").status().attention().stream().noneMatch(it -> it.contains("its pool:")));
             assertEquals(new ClusterClient.Recovery(true, 1, 1), cluster.on("a").recover(false));
             try (RemoteDevice disk = cluster.open("a", "vm1")) {
                 assertWritten(disk, 1);

@@ -69,7 +69,6 @@ class ClusterSystemIT {
         Host alpha = hosts.get("alpha");
         String join = joinCommand(alpha.run(GUIDE.get("lockstep cluster init")));
         othersThan(alpha).forEach(host -> host.run(join));
-        awaitHealthy(alpha);
         alpha.run(GUIDE.get("lockstep volume create"));
         Files.writeString(alpha.file("root/vm1.xml"), CounterGuest.domain(GUIDE.get("<disk")));
         alpha.run(GUIDE.get("virsh define"));

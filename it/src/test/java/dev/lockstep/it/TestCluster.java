@@ -79,12 +79,17 @@ final class TestCluster implements AutoCloseable {
     }
 
     void join(HostConfig config) throws Exception {
-        ClusterSetup.prepare(config);
-        configs.put(config.name(), config);
-        start(config.name()).awaitRegistered(TIMEOUT);
+        start(config).awaitRegistered(TIMEOUT);
         services.keySet()
                 .forEach(host -> await().atMost(TIMEOUT)
                         .until(() -> service(host).store().view().online().containsKey(config.name())));
+    }
+
+    /// Starts a new host, and does not wait until it has joined.
+    ClusterService start(HostConfig config) throws Exception {
+        ClusterSetup.prepare(config);
+        configs.put(config.name(), config);
+        return start(config.name());
     }
 
     ClusterService start(String host) throws Exception {
@@ -109,11 +114,6 @@ final class TestCluster implements AutoCloseable {
     /// Removes the presence of a host that cannot reach etcd, as the expiry of its lease would.
     void endLease(String host) {
         String _ = etcd.control("del lockstep/cluster/online/" + host);
-        awaitOffline(host);
-    }
-
-    /// Waits until the other hosts have seen that the lease of a host has ended.
-    void awaitOffline(String host) {
         services.forEach((other, service) -> await().atMost(TIMEOUT)
                 .until(() ->
                         other.equals(host) || !service.store().view().online().containsKey(host)));

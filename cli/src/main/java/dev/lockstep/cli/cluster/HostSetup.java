@@ -20,6 +20,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -215,7 +216,7 @@ final class HostSetup {
             if (host.managed() == null) {
                 // etcd has just responded, so a fault is a refusal: another host was faster with the same name or
                 // another key.
-                String fault = awaitRegistration();
+                String fault = awaitRegistration(List.of(host.name()));
                 if (fault != null) {
                     throw new IOException("cannot set this host up: " + fault);
                 }
@@ -233,7 +234,8 @@ final class HostSetup {
     /// Prints how to start the host, or else waits until its service has registered and prints the result.
     ///
     /// @param needsOthers whether etcd cannot have a quorum yet
-    void report(boolean needsOthers) throws IOException, InterruptedException {
+    /// @param inviter the host that this one has joined, which may have had no quorum until now
+    void report(boolean needsOthers, Optional<String> inviter) throws IOException, InterruptedException {
         if (!host.isService()) {
             System.out.printf(
                     "Wrote the configuration of %s to %s. To start the host, run:%n", host.name(), host.directory());
@@ -246,7 +248,8 @@ final class HostSetup {
                     "Started %s on %s. The cluster forms when a majority of the etcd hosts has joined.%n",
                     SystemServices.UNIT, host.name());
         } else {
-            String fault = awaitRegistration();
+            String fault = awaitRegistration(
+                    Stream.concat(Stream.of(host.name()), inviter.stream()).toList());
             System.out.println(
                     fault == null
                             ? host.name() + " is in the cluster."
@@ -255,19 +258,22 @@ final class HostSetup {
         }
     }
 
-    /// Waits until the service has registered. Returns null if it has, and otherwise the cause.
-    private @Nullable String awaitRegistration() throws IOException, InterruptedException {
+    /// Waits until hosts are in the catalog and hold their leases. Returns null if they do, and otherwise the cause.
+    private static @Nullable String awaitRegistration(List<String> hosts) throws IOException, InterruptedException {
         long deadline = System.nanoTime() + REGISTRATION_TIMEOUT.toNanos();
         try (ClusterClient client = new ClusterOption().client()) {
             while (true) {
                 ClusterStatus status = client.status();
-                if (status.fault() == null
-                        && status.hosts().stream()
-                                .anyMatch(each -> each.online() && each.name().equals(host.name()))) {
+                List<String> missing = hosts.stream()
+                        .filter(name -> status.hosts().stream()
+                                .noneMatch(each -> each.leased() && each.name().equals(name)))
+                        .toList();
+                if (status.fault() == null && missing.isEmpty()) {
                     return null;
                 }
                 if (System.nanoTime() - deadline > 0) {
-                    return Objects.requireNonNullElse(status.fault(), "it has not registered");
+                    return Objects.requireNonNullElse(
+                            status.fault(), String.join(" and ", missing) + " did not register in etcd");
                 }
                 Thread.sleep(POLL_INTERVAL);
             }

@@ -3,6 +3,7 @@ package dev.lockstep.cli.cluster;
 import dev.lockstep.cli.common.ClusterOption;
 import java.io.IOException;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -33,7 +34,7 @@ final class InitCommand implements Callable<Integer> {
         SetupOptions.Host host = options.host(null);
         HostSetup setup = new HostSetup(host, true);
         setup.run(null);
-        setup.report(host.managed() != null && host.managed().members().size() > 1);
+        setup.report(host.managed() != null && host.managed().members().size() > 1, Optional.empty());
         System.out.println();
         InviteCommand.print(ClusterOption.readDefault(), List.of());
         return 0;

@@ -11,6 +11,7 @@ import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.stream.Stream;
 import javax.net.ssl.SSLException;
@@ -64,13 +65,15 @@ final class JoinCommand implements Callable<Integer> {
                         : keyText);
         SetupOptions.Host host = options.host(monitor);
         HostSetup setup;
+        String inviter;
         try (ClusterClient client = connect(monitor, key)) {
             ClusterStatus status = client.status();
             checkName(host, status);
+            inviter = status.host();
             setup = new HostSetup(host, status.fault() != null || awaitsMember(client, host));
         }
         setup.run(key);
-        setup.report(false);
+        setup.report(false, Optional.of(inviter));
         return 0;
     }
 

@@ -34,7 +34,7 @@ import picocli.CommandLine.Spec;
             "`cluster init` and `cluster join` write its configuration, and start it as lockstep@cluster. It serves every volume of the"
                     + " cluster on one socket, and keeps replicas in its pool. It starts and serves without etcd.",
             "",
-            "When it accepts clients, it prints 'ready: ADDRESS' on standard output. SIGTERM and SIGINT stop it cleanly: it hands its primaries over first."
+            "When it accepts clients, and a new host has had the time to join, it prints 'ready: ADDRESS' on standard output. SIGTERM and SIGINT stop it cleanly: it hands its primaries over first."
         },
         footer = {"", "Example:", "  lockstep cluster serve --config /etc/lockstep/cluster.host"})
 final class ServeCommand implements Callable<Integer> {
@@ -119,6 +119,7 @@ final class ServeCommand implements Callable<Integer> {
             ClusterService service = ClusterService.start(config);
             socketAccess.applyTo(List.of(export), service::close);
             metrics.serve(service.client()::execute, service::close);
+            service.awaitJoining();
             return new ServerProcess.Server(export.absolute().toString(), new CountDownLatch(1)::await, service::close);
         });
     }

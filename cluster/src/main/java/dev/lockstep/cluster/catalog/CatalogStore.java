@@ -42,6 +42,9 @@ public final class CatalogStore implements AutoCloseable {
         CatalogEdit decide(ClusterView view) throws IOException;
     }
 
+    /// The end of a view's fault if etcd has lost changes of the catalog.
+    public static final String RECOVER_ADVICE = "run `lockstep cluster recover`";
+
     /// A restored catalog skips this many versions, so that it supersedes that of a host which was not asked.
     private static final long RESTORE_VERSIONS = 1_000_000;
 
@@ -167,8 +170,8 @@ public final class CatalogStore implements AutoCloseable {
                     .formatted(stored.clusterId(), catalog.clusterId());
         }
         if (!stored.follows(catalog) || online.values().stream().anyMatch(it -> it.newerCatalog() > stored.version())) {
-            return "etcd has lost data (its catalog of version %d lacks changes that a host has seen); run `lockstep cluster recover`"
-                    .formatted(stored.version());
+            return "etcd has lost data (its catalog of version %d lacks changes that a host has seen); %s"
+                    .formatted(stored.version(), RECOVER_ADVICE);
         }
         return stored.version() == 0 ? "etcd holds no cluster; run `lockstep cluster init`" : null;
     }
@@ -236,25 +239,32 @@ public final class CatalogStore implements AutoCloseable {
         }
     }
 
-    /// Returns a view that has every change of the catalog that was complete before the call. It may have a fault.
+    /// Returns a view that has every change of the catalog, the leases and the membership records that was complete
+    /// before the call. It may have a fault.
     ///
     /// @throws IOException if etcd is unavailable
     public ClusterView refresh() throws IOException, InterruptedException {
         Catalog before = stored;
         String head;
+        boolean delivered;
         try {
-            head = value(etcd.call("kv/range", key(CATALOG + Catalog.HEAD)));
+            JsonNode range = etcd.call("kv/range", key(CATALOG + Catalog.HEAD));
+            head = value(range);
+            delivered = mirror.awaitRevision(Etcd.revision(range), WATCH_TIMEOUT);
         } catch (IOException e) {
             throw new IOException(describeOutage(String.valueOf(e.getMessage())), e);
         }
         long version = Catalog.versionOf(head);
         // If etcd has been restored, the mirror has the lost catalog until it lists the keys again.
         boolean regressed = version < Catalog.versionOf(before.head());
-        boolean arrived = await(
-                _ -> outage == null
-                        && !(regressed && stored.hasHeadOf(before))
-                        && (head.isEmpty() ? stored.head().isEmpty() : Catalog.versionOf(stored.head()) >= version),
-                WATCH_TIMEOUT);
+        boolean arrived = delivered
+                && await(
+                        _ -> outage == null
+                                && !(regressed && stored.hasHeadOf(before))
+                                && (head.isEmpty()
+                                        ? stored.head().isEmpty()
+                                        : Catalog.versionOf(stored.head()) >= version),
+                        WATCH_TIMEOUT);
         if (!arrived) {
             throw new IOException(Objects.requireNonNullElse(outage, "etcd does not deliver its changes"));
         }

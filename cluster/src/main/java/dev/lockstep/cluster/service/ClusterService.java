@@ -105,9 +105,16 @@ public final class ClusterService implements AutoCloseable {
     ///
     /// @throws IOException with the cause, if that does not happen in time
     public void awaitRegistered(Duration timeout) throws IOException, InterruptedException {
-        if (!store().await(view -> host.isMember(view) && view.online().containsKey(host.name()), timeout)) {
+        if (!store().await(host::isRegistered, timeout)) {
             throw new IOException(
                     Objects.requireNonNullElse(host.fault(store().view()), "this host has no lease in etcd"));
+        }
+    }
+
+    /// Waits a limited time until a new host has joined, unless etcd is unavailable.
+    public void awaitJoining() throws InterruptedException {
+        if (store().isConnected()) {
+            host.awaitJoining();
         }
     }
 

@@ -69,7 +69,7 @@ public final class ClusterSetup {
             if (!joining || hasReplicas) {
                 throw refusal(
                         wanted,
-                        "it has been removed; to add it again, empty the pool %s and run `lockstep cluster join`"
+                        "it has been removed; to add it again, empty the pool %s, and run the `cluster join` command that `lockstep cluster invite` prints on another host"
                                 .formatted(config.pool()));
             }
             return wanted;

@@ -175,9 +175,18 @@ final class HostCommands {
         });
     }
 
+    /// Returns the reports of the hosts that respond, once those have their leases.
+    private Map<String, HostReport> reports() throws IOException, InterruptedException {
+        Map<String, HostReport> reports = peers.reports(host.store().refresh());
+        peers.awaitLeases(reports::containsKey);
+        return reports;
+    }
+
     private void drain(Drain request) throws IOException, InterruptedException {
         String name = request.name();
-        setMode(name, request.replicas() ? HostRecord.Mode.EVACUATED : HostRecord.Mode.DRAINED, view -> {
+        Map<String, HostReport> reports = request.force() ? Map.of() : reports();
+        setMode(name, request.replicas() ? HostRecord.Mode.EVACUATED : HostRecord.Mode.DRAINED, latest -> {
+            ClusterView view = HostReport.confirm(latest, reports);
             Optional<String> obstacle = request.replicas()
                     ? Maintenance.evacuationObstacle(view, name)
                     : Maintenance.drainObstacle(view, name);
@@ -189,11 +198,15 @@ final class HostCommands {
 
     /// The member of etcd is removed first, because the command can be repeated only while the catalog has the host.
     private void remove(Remove request) throws IOException, InterruptedException {
+        Map<String, HostReport> reports = reports();
         ClusterView before = host.store().refresh();
         HostRecord leaving = find(before, request.name());
-        checkRemoval(before, request);
+        checkRemoval(HostReport.confirm(before, reports), request);
         etcd.remove(leaving, request.force());
-        setMode(request.name(), HostRecord.Mode.REMOVED, view -> checkRemoval(view, request));
+        setMode(
+                request.name(),
+                HostRecord.Mode.REMOVED,
+                view -> checkRemoval(HostReport.confirm(view, reports), request));
     }
 
     private static void checkRemoval(ClusterView view, Remove request) throws IOException {

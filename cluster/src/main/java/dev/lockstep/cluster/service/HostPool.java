@@ -3,6 +3,7 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
 import java.io.IOException;
@@ -40,6 +41,7 @@ final class HostPool implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final Pool pool;
+    private final String host;
     private final CatalogStore store;
     private final Duration timeout;
     private final Loop loop = new Loop("pool", this::examine);
@@ -62,8 +64,9 @@ final class HostPool implements AutoCloseable {
     private volatile long roundedFreeBytes;
 
     /// @param timeout how long an examination may take before the pool counts as hung
-    HostPool(Pool pool, CatalogStore store, Duration timeout) {
+    HostPool(Pool pool, String host, CatalogStore store, Duration timeout) {
         this.pool = pool;
+        this.host = host;
         this.store = store;
         this.timeout = timeout;
     }
@@ -130,11 +133,14 @@ final class HostPool implements AutoCloseable {
             Catalog found = saved;
             if (found == null || !pool.hasCatalog()) {
                 found = pool.loadCatalog();
-                store.remember(found);
                 if (found.version() > 0) {
                     accepted = true;
+                } else if (hasBeenRemoved()) {
+                    // A removed host joins again with a pool that has no catalog, as it would after a restart.
+                    accepted = false;
                 }
                 saved = found;
+                store.remember(found);
             }
             return Optional.of(found);
         } catch (IOException e) {
@@ -149,9 +155,15 @@ final class HostPool implements AutoCloseable {
         }
     }
 
-    /// Whether the pool is present, and the view has taken its catalog into account.
+    private boolean hasBeenRemoved() {
+        HostRecord known = store.view().catalog().hosts().get(host);
+        return known != null && known.mode() == HostRecord.Mode.REMOVED;
+    }
+
+    /// Whether the pool is present, and the view has taken its catalog into account. Both become visible at once.
     boolean isPresent() {
-        return saved != null;
+        Catalog found = saved;
+        return found != null && store.view().catalog().follows(found);
     }
 
     private boolean isHung() {
@@ -199,8 +211,8 @@ final class HostPool implements AutoCloseable {
         return use(() -> pool.find(volume), UNLIMITED);
     }
 
-    /// Creates a replica, or adopts the image that the volume's origin names for a host.
-    Pool.Replica create(VolumeRecord volume, String host) throws IOException, InterruptedException {
+    /// Creates a replica, or adopts the image that the volume's origin names for this host.
+    Pool.Replica create(VolumeRecord volume) throws IOException, InterruptedException {
         VolumeRecord.Origin origin = volume.origin();
         VolumeRecord.Image image = origin == null ? null : origin.images().get(host);
         return use(

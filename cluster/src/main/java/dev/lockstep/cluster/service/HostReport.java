@@ -1,13 +1,17 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
 import java.util.Collection;
 import java.util.Comparator;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -41,6 +45,25 @@ record HostReport(
             NodeFacts facts, boolean holdsWrites, @Nullable String waitingFor, Map<String, Progress> resyncs) {}
 
     record Progress(long copiedBytes, long totalBytes) {}
+
+    /// Returns a view in which only the hosts that have responded are online, with the faults that they have reported.
+    /// A
+    /// lease outlasts a crash by seconds, and shows a failed replica only after `replace-after`.
+    static ClusterView confirm(ClusterView view, Map<String, HostReport> reports) {
+        Map<String, Presence> online = new HashMap<>();
+        view.online()
+                .forEach((host, presence) -> Optional.ofNullable(reports.get(host))
+                        .ifPresent(report -> online.put(host, report.amend(presence))));
+        return new ClusterView(view.catalog(), online, view.memberships(), view.fault());
+    }
+
+    private Presence amend(Presence presence) {
+        Set<String> failed = new HashSet<>(presence.failedVolumes());
+        volumes.entrySet().stream()
+                .filter(it -> it.getValue().failure() != null)
+                .forEach(it -> failed.add(it.getKey()));
+        return new Presence(presence.freeBytes(), poolFault, failed, presence.newerCatalog());
+    }
 
     /// Returns the report of the replica that is a volume's primary. Of two, the one with the newer record counts.
     /// A primary that etcd shows to have been replaced does not count, even if its successor has not responded.

@@ -31,6 +31,9 @@ final class LocalHost implements AutoCloseable {
     private static final Duration LEASE_MIN = Duration.ofSeconds(5);
     private static final int LEASE_HEARTBEAT_TIMEOUTS = 3;
 
+    /// How long a command waits for a running host to join and to obtain its lease.
+    static final Duration REGISTRATION_TIMEOUT = Duration.ofSeconds(10);
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final HostConfig config;
@@ -50,7 +53,7 @@ final class LocalHost implements AutoCloseable {
         Duration timeToLive =
                 Collections.max(List.of(LEASE_MIN, config.heartbeatTimeout().multipliedBy(LEASE_HEARTBEAT_TIMEOUTS)));
         lease = new HostLease(store, config.name(), timeToLive);
-        pool = new HostPool(storage, store, timeToLive);
+        pool = new HostPool(storage, config.name(), store, timeToLive);
     }
 
     /// Reads the saved catalog, and joins the cluster in the background. A host whose pool is missing or hangs only
@@ -131,6 +134,18 @@ final class LocalHost implements AutoCloseable {
                 && known.monitor().equals(config.monitor().toString());
     }
 
+    /// Whether this host has joined and holds its lease.
+    boolean isRegistered(ClusterView view) {
+        return isMember(view) && view.online().containsKey(name());
+    }
+
+    /// Gives a host that has yet to join with its pool a limited time to do so.
+    void awaitJoining() throws InterruptedException {
+        if (!pool.isAccepted() && pool.isPresent()) {
+            boolean _ = store.await(this::isRegistered, REGISTRATION_TIMEOUT);
+        }
+    }
+
     /// Returns why the host is not a member, or why its view is not current; null if both hold.
     @Nullable
     String fault(ClusterView view) {
@@ -163,6 +178,7 @@ final class LocalHost implements AutoCloseable {
     /// @param object the unchecked name of the volume or host
     void attempt(String action, String object, Operation operation) throws IOException, InterruptedException {
         try {
+            awaitJoining();
             if (!isMember(store.view())) {
                 throw new IOException(fault(store.view()));
             }

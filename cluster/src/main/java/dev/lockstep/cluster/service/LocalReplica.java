@@ -104,7 +104,7 @@ final class LocalReplica {
         nodes.stopReplica(name);
         Optional<Pool.Replica> found = host.pool().find(volume);
         if (found.isPresent() || volume.hosts().contains(host.name())) {
-            Pool.Replica files = found.isPresent() ? found.get() : host.pool().create(volume, host.name());
+            Pool.Replica files = found.isPresent() ? found.get() : host.pool().create(volume);
             // A volume has a limited number of members, and the list must have this host.
             List<Member> listed = members.stream()
                     .filter(it ->

@@ -104,6 +104,22 @@ final class Peers {
                 .forEach(host -> LOG.warn("{}: {} does not serve the volume yet", name, host.name()));
     }
 
+    /// Waits a limited time until the chosen hosts hold their leases, as far as they respond. A host that has just
+    /// started responds before it has one.
+    void awaitLeases(Predicate<String> chosen) throws IOException, InterruptedException {
+        ClusterView view = self.store().refresh();
+        List<HostRecord> unleased = view.catalog().presentHosts().stream()
+                .filter(host -> chosen.test(host.name()) && !view.online().containsKey(host.name()))
+                .toList();
+        Set<String> starting = gather(unleased, "x-host-report", Json.object(), HostReport.class)
+                .keySet();
+        boolean _ = self.store()
+                .await(
+                        latest ->
+                                !latest.isCurrent() || latest.online().keySet().containsAll(starting),
+                        LocalHost.REGISTRATION_TIMEOUT);
+    }
+
     /// Returns the reports of all hosts that respond.
     Map<String, HostReport> reports(ClusterView view) {
         return gather(view.catalog().presentHosts(), "x-host-report", Json.object(), HostReport.class);

@@ -3,11 +3,13 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
@@ -41,8 +43,9 @@ final class StatusBuilder {
 
     /// Returns the status of the cluster.
     ///
-    /// @param fault why this host can change nothing; null if it can
-    ClusterStatus cluster(String self, @Nullable String fault, List<GuestStatus> guests, List<String> etcdNotes) {
+    /// @param hostFault why this host can change nothing; null if it can
+    ClusterStatus cluster(String self, @Nullable String hostFault, List<GuestStatus> guests, List<String> etcdNotes) {
+        String fault = hostFault == null ? null : withRemedy(hostFault);
         Catalog catalog = view.catalog();
         List<VolumeStatus> volumes =
                 catalog.volumes().values().stream().map(this::volume).toList();
@@ -70,6 +73,25 @@ final class StatusBuilder {
                 attention);
     }
 
+    /// Corrects the advice in a fault if `cluster recover` would be rejected, because it cannot read every pool.
+    private String withRemedy(String fault) {
+        List<String> unread = view.catalog().presentHosts().stream()
+                .map(HostRecord::name)
+                .filter(name -> !reports.containsKey(name) || reports.get(name).poolFault() != null)
+                .toList();
+        if (view.catalog().version() == 0) {
+            return fault.replace(
+                    CatalogStore.RECOVER_ADVICE,
+                    "on a host whose pool has the catalog, " + CatalogStore.RECOVER_ADVICE);
+        }
+        return unread.isEmpty()
+                ? fault
+                : fault.replace(
+                        CatalogStore.RECOVER_ADVICE,
+                        "first bring back the service and the pool of %s. If that is impossible, run `lockstep cluster recover --force`"
+                                .formatted(String.join(", ", unread)));
+    }
+
     private ClusterStatus.HostStatus host(HostRecord host, List<VolumeStatus> volumes) {
         HostReport report = reports.get(host.name());
         long replicas = view.catalog().volumes().values().stream()
@@ -88,15 +110,15 @@ final class StatusBuilder {
                 report == null ? 0 : report.freeBytes(),
                 placement.provisionedBytes(host.name()),
                 (int) replicas,
-                (int) primaries);
+                (int) primaries,
+                view.online().containsKey(host.name()));
     }
 
     private List<String> hostNotes(HostRecord host) {
         HostReport report = reports.get(host.name());
         boolean leased = view.online().containsKey(host.name());
         if (report == null) {
-            return List.of("host %s is offline; start its service, or run `lockstep cluster remove %s`"
-                    .formatted(host.name(), host.name()));
+            return List.of("host %s is offline; start its service%s".formatted(host.name(), removal(host.name())));
         }
         List<String> notes = new ArrayList<>();
         if (view.isCurrent() && !leased) {
@@ -113,6 +135,19 @@ final class StatusBuilder {
                         "host %s has the replica %s, which is not in the catalog; it is kept until you delete it"
                                 .formatted(host.name(), path)));
         return notes;
+    }
+
+    /// Returns the advice to remove an offline host; empty if the command would be rejected.
+    private String removal(String host) {
+        ClusterView confirmed = HostReport.confirm(view, reports);
+        if (!view.isCurrent()
+                || Maintenance.removalObstacle(confirmed, host, true).isPresent()) {
+            return "";
+        }
+        return ", or run `lockstep cluster remove %s%s` if it is permanently lost"
+                .formatted(
+                        host,
+                        Maintenance.removalObstacle(confirmed, host, false).isPresent() ? " --force" : "");
     }
 
     VolumeStatus volume(VolumeRecord volume) {

@@ -135,8 +135,7 @@ final class VolumeCommands {
                         "volume-move",
                         "Requests that a replica moves to another host.",
                         Move.class,
-                        it -> change(
-                                "move", it.name(), () -> amend(it.name(), (view, volume) -> move(view, volume, it)))),
+                        it -> change("move", it.name(), () -> move(it))),
                 new Command<>("volume-verify", "Runs `colo-verify` on a volume's primary.", Verify.class, this::verify),
                 Command.action(
                         "volume-delete",
@@ -288,6 +287,7 @@ final class VolumeCommands {
     }
 
     private void setReplicas(SetReplicas request) throws IOException, InterruptedException {
+        peers.awaitLeases(_ -> host.store().view().online().size() < request.replicas());
         amend(request.name(), (view, volume) -> {
             VolumeRecord next = volume.withReplicas(count(request.replicas()));
             Placement placement = new Placement(view);
@@ -299,6 +299,11 @@ final class VolumeCommands {
             }
             return next;
         });
+    }
+
+    private void move(Move request) throws IOException, InterruptedException {
+        peers.awaitLeases(it -> request.to() == null || it.equals(request.to()));
+        amend(request.name(), (view, volume) -> move(view, volume, request));
     }
 
     private static VolumeRecord move(ClusterView view, VolumeRecord volume, Move request) throws IOException {

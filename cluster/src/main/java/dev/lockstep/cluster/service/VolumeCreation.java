@@ -50,6 +50,9 @@ final class VolumeCreation implements AutoCloseable {
     ///
     /// @param replicas null for the default
     String begin(String name, long sizeBytes, @Nullable Integer replicas) throws IOException, InterruptedException {
+        // A host that is down delays the command only if the others may be too few.
+        int wanted = replicas != null ? replicas : REPLICAS_DEFAULT;
+        peers.awaitLeases(_ -> host.store().view().online().size() < wanted);
         return begin(name, true, (view, id) -> {
             int count = replicas != null
                     ? replicas

@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 
 /// Follows the keys with a prefix in etcd: it lists them, watches them, and lists them again after any failure.
@@ -31,11 +32,17 @@ public final class EtcdMirror implements AutoCloseable {
     private static final Duration RETRY_DELAY = Duration.ofMillis(500);
     private static final int QUEUED_RESULTS_MAX = 64;
 
+    /// What the listener has received.
+    ///
+    /// @param passed released when the listener has received more
+    private record Position(long revision, int keys, CountDownLatch passed) {}
+
     private final Etcd etcd;
     private final String prefix;
     private final Listener listener;
     private final Thread thread;
     private volatile boolean closed;
+    private volatile Position position = new Position(0, 0, new CountDownLatch(1));
 
     /// Used only by [#thread].
     private final Map<String, Etcd.Entry> entries = new HashMap<>();
@@ -131,6 +138,30 @@ public final class EtcdMirror implements AutoCloseable {
     private void publish(Map<String, Optional<Etcd.Entry>> changes) {
         changes.forEach((key, entry) -> entry.ifPresentOrElse(it -> entries.put(key, it), () -> entries.remove(key)));
         listener.changed(changes);
+        Position before = position;
+        position = new Position(revision, entries.size(), new CountDownLatch(1));
+        before.passed().countDown();
+    }
+
+    /// Waits until the listener has received every change up to a revision of etcd, and returns whether it has.
+    public boolean awaitRevision(long wanted, Duration timeout) throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + timeout.toNanos();
+        for (Position seen = position;
+                seen.revision() < wanted && hasChangedSince(seen.revision(), seen.keys());
+                seen = position) {
+            if (!seen.passed().await(deadline - System.nanoTime(), TimeUnit.NANOSECONDS)) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    /// Whether a key with the prefix was written or deleted after a revision at which there were so many keys.
+    private boolean hasChangedSince(long since, int keys) throws IOException, InterruptedException {
+        JsonNode newer = etcd.call(
+                "kv/range",
+                Etcd.prefixRange(prefix).put("min_mod_revision", since + 1).put("keys_only", true));
+        return !newer.path("kvs").isEmpty() || newer.path("count").asLong() != keys;
     }
 
     /// Whether etcd has no change that the watch has yet to deliver.
@@ -140,10 +171,7 @@ public final class EtcdMirror implements AutoCloseable {
             return now == revision;
         }
         // The newer revisions may be those of other keys.
-        JsonNode newer = etcd.call(
-                "kv/range",
-                Etcd.prefixRange(prefix).put("min_mod_revision", revision + 1).put("keys_only", true));
-        if (!newer.path("kvs").isEmpty() || newer.path("count").asLong() != entries.size()) {
+        if (hasChangedSince(revision, entries.size())) {
             return false;
         }
         revision = now;
