@@ -11,7 +11,7 @@ import org.jspecify.annotations.Nullable;
 
 /// A host with a `colo node` whose image is on the drive `data` of [Drives].
 final class DriveHost implements AutoCloseable {
-    /// How both hosts are set up.
+    /// How all hosts are set up.
     ///
     /// @param stateDrive `data`, or `state` for a drive of its own
     /// @param options further options of the node, in which `BUFFERS` stands for a directory on the drive `data`
@@ -45,15 +45,30 @@ final class DriveHost implements AutoCloseable {
         return drives.outside("data/disk").toString();
     }
 
+    /// Returns the options that make another host's node the peer of this one.
+    String asPeer() {
+        return "--peer 127.0.0.1:%d --peer-monitor 127.0.0.1:%d".formatted(targetPort, monitorPort);
+    }
+
+    /// Returns the option that names this host as a member.
+    String asMember() {
+        return "--member %s=127.0.0.1:%d,127.0.0.1:%d".formatted(name(), targetPort, monitorPort);
+    }
+
+    String name() {
+        return directory.getFileName().toString();
+    }
+
     /// Starts the node unless it runs.
-    void start(DriveHost peer) {
+    ///
+    /// @param protocol the options that name the other nodes
+    void start(String protocol) {
         if (node == null) {
             node = drives.start(
                     environment,
                     ("colo node --name vm1 -f %s --disk %s --state %s --export unix:%s --insecure"
                                     + " --listen 127.0.0.1:%d --monitor 127.0.0.1:%d"
-                                    + " --peer 127.0.0.1:%d --peer-monitor 127.0.0.1:%d"
-                                    + " --heartbeat-timeout 20 --io-timeout 7 %s")
+                                    + " --io-timeout 7 %s %s")
                             .formatted(
                                     setup.format(),
                                     drives.inside("data/disk"),
@@ -61,8 +76,7 @@ final class DriveHost implements AutoCloseable {
                                     directory.resolve("sock"),
                                     targetPort,
                                     monitorPort,
-                                    peer.targetPort,
-                                    peer.monitorPort,
+                                    protocol,
                                     setup.options().replace("BUFFERS", "" + drives.inside("data/buffers"))));
         }
     }
@@ -141,6 +155,6 @@ final class DriveHost implements AutoCloseable {
 
     @Override
     public String toString() {
-        return "%n--- %s%n%s%s".formatted(directory.getFileName(), earlierLogs, node == null ? "" : node.errors());
+        return "%n--- %s%n%s%s".formatted(name(), earlierLogs, node == null ? "" : node.errors());
     }
 }

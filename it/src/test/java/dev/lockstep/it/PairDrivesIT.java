@@ -5,11 +5,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
-import dev.lockstep.block.SoakOnly;
 import dev.lockstep.it.DriveHost.Setup;
 import dev.lockstep.it.FlushingGuest.Connection;
 import java.io.IOException;
@@ -20,6 +20,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
+import java.util.Optional;
 import java.util.Random;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
@@ -27,22 +28,28 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+import org.awaitility.core.ConditionFactory;
+import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.MethodSource;
 
-/// Runs a pair on real file systems, whose drives lose power, fail writes and hang.
+/// Runs a pair, and three members with etcd, on real file systems whose drives lose power, fail writes and hang.
 ///
-/// After each fault the pair must return to sync without an operator. Both hosts then lose power and boot. Their
-/// drives must be equal, and hold every write that the guest has flushed. `-Dlockstep.faults=A,B` selects faults.
+/// After each fault the nodes must return to sync without an operator. All hosts then lose power and boot. Their
+/// drives must be equal, and hold every write that the guest has flushed.
+///
+/// Each fault runs in one [Layout], and in the soak in all. `-Dlockstep.faults=A,B` selects faults, and
+/// `-Dlockstep.layouts=A,B` layouts.
 @SuppressWarnings("NullAway.Init")
 @NeedsRoot
 @Order(1)
 class PairDrivesIT {
-    private static final Duration TIMEOUT = Duration.ofMinutes(1);
-    private static final Setup EXT4 = new Setup("ext4", "raw", "state", "--mode sync");
-    private static final Setup XFS = new Setup("xfs", "qcow2", "data", "--mode checkpoint --durable --buffers BUFFERS");
     private static final String DRIVES_DIFFER = "the first offset at which the drives differ";
 
     /// Leaves the write-intent bitmap to the kernel's write-back, once the file `$LATE` exists.
@@ -62,22 +69,47 @@ class PairDrivesIT {
         }
         """;
 
+    /// A replication protocol, and what it runs on.
+    enum Layout {
+        PAIR_EXT4(2, new Setup("ext4", "raw", "state", "--mode sync")),
+        PAIR_XFS(2, new Setup("xfs", "qcow2", "data", "--mode checkpoint --durable --buffers BUFFERS")),
+        MEMBERS_EXT4(3, new Setup("ext4", "raw", "state", "--mode sync")),
+        MEMBERS_XFS(3, new Setup("xfs", "qcow2", "data", "--mode sync"));
+
+        final int hosts;
+
+        @SuppressWarnings("ImmutableEnumChecker")
+        final Setup setup;
+
+        Layout(int hosts, Setup setup) {
+            this.hosts = hosts;
+            this.setup = setup;
+        }
+    }
+
     private enum DriveFault {
-        CUT_PRIMARY,
-        CUT_SECONDARY,
-        CUT_BOTH,
-        CUT_LONE_PRIMARY,
+        CUT_PRIMARY(Layout.PAIR_XFS),
+        CUT_SECONDARY(Layout.MEMBERS_XFS),
+        CUT_ALL(Layout.PAIR_XFS),
+        CUT_LONE_PRIMARY(Layout.MEMBERS_EXT4),
         /// Needs a drive for the state.
-        CUT_DURING_MARK,
-        CUT_AFTER_STOP,
-        FAIL_PRIMARY,
-        FAIL_SECONDARY,
-        FAIL_BOTH,
-        FAIL_LONE_PRIMARY,
-        FREEZE_PRIMARY,
-        FREEZE_SECONDARY,
-        HANG_PRIMARY,
-        HANG_STATE
+        CUT_DURING_MARK(Layout.PAIR_EXT4),
+        CUT_AFTER_STOP(Layout.MEMBERS_EXT4),
+        FAIL_PRIMARY(Layout.PAIR_EXT4),
+        FAIL_SECONDARY(Layout.MEMBERS_EXT4),
+        FAIL_ALL(Layout.PAIR_EXT4),
+        FAIL_LONE_PRIMARY(Layout.PAIR_EXT4),
+        FREEZE_PRIMARY(Layout.MEMBERS_XFS),
+        FREEZE_SECONDARY(Layout.PAIR_EXT4),
+        HANG_PRIMARY(Layout.PAIR_XFS),
+        HANG_STATE(Layout.PAIR_EXT4);
+
+        /// Where the fault runs outside the soak.
+        final Layout usualLayout;
+
+        DriveFault(Layout usualLayout) {
+            this.usualLayout = usualLayout;
+        }
     }
 
     @TempDir
@@ -88,23 +120,38 @@ class PairDrivesIT {
     private final ExecutorService background = Executors.newCachedThreadPool();
     private final List<DriveHost> hosts = new ArrayList<>();
     private DriveHost primary;
-    private DriveHost secondary;
+    private @Nullable Etcd etcd;
 
     @AfterEach
     void stop() {
         hosts.forEach(DriveHost::close);
         background.close();
+        if (etcd != null) {
+            etcd.close();
+        }
     }
 
-    @Test
-    void raw_images_on_ext4_survive_faults() throws Exception {
-        run(EXT4, List.of(DriveFault.CUT_DURING_MARK, DriveFault.FAIL_LONE_PRIMARY));
-    }
-
-    @SoakOnly
-    @Test
-    void qcow2_images_on_xfs_survive_faults() throws Exception {
-        run(XFS, List.of(DriveFault.CUT_PRIMARY, DriveFault.HANG_PRIMARY));
+    @ParameterizedTest
+    @MethodSource("layouts")
+    void the_drives_stay_equal_and_keep_flushed_writes(Layout layout) throws Exception {
+        List<DriveFault> faults = faults(layout);
+        createHosts(layout, List.of());
+        for (int round = 0; round < Rounds.of(faults.size()); round++) {
+            DriveFault fault = faults.get(round % faults.size());
+            long start = System.nanoTime();
+            try {
+                recover();
+                inject(fault, layout.setup);
+                recover();
+                compareDrives();
+            } catch (Exception | AssertionError e) {
+                hosts.forEach(System.out::println);
+                throw new AssertionError("seed %d, round %d, %s: %s".formatted(Seeds.get(), round, fault, e), e);
+            }
+            System.out.printf(
+                    "PairDrivesIT: %s survived %s in %d s%n",
+                    layout, fault, Duration.ofNanos(System.nanoTime() - start).toSeconds());
+        }
     }
 
     @Test
@@ -114,8 +161,8 @@ class PairDrivesIT {
         Path late = directory.resolve("late");
         Peer.run("gcc", "-shared", "-fPIC", "-o", library.toString(), source.toString())
                 .expectSuccess();
-        createPair(EXT4, List.of("LD_PRELOAD=" + library, "LATE=" + late));
-        loseSecondary();
+        createHosts(Layout.PAIR_EXT4, List.of("LD_PRELOAD=" + library, "LATE=" + late));
+        loseSecondaries();
         Files.createFile(late);
         cutLonePrimary();
         Files.delete(late);
@@ -124,58 +171,45 @@ class PairDrivesIT {
         assertTrue(String.valueOf(caught.getMessage()).contains(DRIVES_DIFFER), caught::toString);
     }
 
-    /// Injects the faults in `always`, and then all others in a random order if there are more rounds.
-    private void run(Setup setup, List<DriveFault> always) throws Exception {
-        List<DriveFault> others = new ArrayList<>(List.of(DriveFault.values()));
-        if (setup.stateDrive().equals("data")) {
-            others.remove(DriveFault.CUT_DURING_MARK);
+    static List<Layout> layouts() {
+        return selected("lockstep.layouts", Layout::valueOf).orElse(List.of(Layout.values()));
+    }
+
+    private static List<DriveFault> faults(Layout layout) {
+        List<DriveFault> faults = new ArrayList<>(List.of(DriveFault.values()));
+        faults.removeIf(fault -> fault.usualLayout != layout && !Rounds.isSoak());
+        if (layout.setup.stateDrive().equals("data")) {
+            faults.remove(DriveFault.CUT_DURING_MARK);
         }
-        others.removeAll(always);
-        Collections.shuffle(others, new Random(Seeds.get() + setup.fileSystem().hashCode()));
-        List<DriveFault> faults = new ArrayList<>(always);
-        faults.addAll(others);
-        int rounds = Rounds.of("lockstep.rounds", always.size());
-        String selected = System.getProperty("lockstep.faults");
-        if (selected != null) {
-            faults = Arrays.stream(selected.split(",")).map(DriveFault::valueOf).toList();
-            rounds = faults.size();
-        }
-        createPair(setup, List.of());
-        for (int round = 0; round < rounds; round++) {
-            DriveFault fault = faults.get(round % faults.size());
-            try {
-                recover();
-                inject(fault, setup);
-                recover();
-                compareDrives();
-                System.out.printf("PairDrivesIT: %s survived %s%n", setup.fileSystem(), fault);
-            } catch (Exception | AssertionError e) {
-                hosts.forEach(System.out::println);
-                throw new AssertionError("seed %d, round %d, %s: %s".formatted(Seeds.get(), round, fault, e), e);
-            }
-        }
+        Collections.shuffle(faults, Seeds.scrambled(Seeds.get() + layout.name().hashCode()));
+        return selected("lockstep.faults", DriveFault::valueOf).orElse(faults);
+    }
+
+    private static <T> Optional<List<T>> selected(String property, Function<String, T> parser) {
+        return Optional.ofNullable(System.getProperty(property))
+                .map(names -> Arrays.stream(names.split(",")).map(parser).toList());
     }
 
     private void inject(DriveFault fault, Setup setup) throws Exception {
         switch (fault) {
             case CUT_PRIMARY -> cutUnderLoad(List.of(primary));
-            case CUT_SECONDARY -> cutUnderLoad(List.of(secondary));
-            case CUT_BOTH -> cutUnderLoad(hosts);
+            case CUT_SECONDARY -> cutUnderLoad(List.of(secondary()));
+            case CUT_ALL -> cutUnderLoad(hosts);
             case CUT_LONE_PRIMARY -> {
-                loseSecondary();
+                loseSecondaries();
                 cutLonePrimary();
             }
             case CUT_DURING_MARK -> cutDuringMark();
             case CUT_AFTER_STOP -> cutAfterStop();
             case FAIL_PRIMARY -> serveThrough("fail", primary);
-            case FAIL_SECONDARY -> serveThrough("fail", secondary);
-            case FAIL_BOTH -> failFlush(hosts);
+            case FAIL_SECONDARY -> serveThrough("fail", secondary());
+            case FAIL_ALL -> failFlush(hosts);
             case FAIL_LONE_PRIMARY -> {
-                loseSecondary();
+                loseSecondaries();
                 failFlush(List.of(primary));
             }
             case FREEZE_PRIMARY -> serveThrough("freeze", primary);
-            case FREEZE_SECONDARY -> serveThrough("freeze", secondary);
+            case FREEZE_SECONDARY -> serveThrough("freeze", secondary());
             case HANG_PRIMARY -> serveThrough("hang", primary);
             case HANG_STATE -> hangDuringStore(setup.stateDrive());
         }
@@ -195,16 +229,16 @@ class PairDrivesIT {
                 return null;
             });
             int wanted = 1 + random.nextInt(10);
-            await().atMost(TIMEOUT).until(() -> flushes.get() >= wanted);
+            await().until(() -> flushes.get() >= wanted);
             victims.forEach(DriveHost::suspend);
             isCut.set(true);
-            victims.forEach(DriveHost::cutPower);
+            cutPower(victims);
             recover();
             load.get();
         }
     }
 
-    /// The primary's drive keeps writes that were never flushed, and that the secondary lacks.
+    /// The primary's drive keeps writes that were never flushed, and that the secondaries lack.
     private void cutLonePrimary() throws BlockException {
         try (Connection client = guest.connect(primary.uri())) {
             client.write(20);
@@ -215,7 +249,7 @@ class PairDrivesIT {
 
     /// A write that reached the image before its mark was durable would stay there, and never be copied.
     private void cutDuringMark() throws Exception {
-        loseSecondary();
+        loseSecondaries();
         try (Connection client = guest.connect(primary.uri())) {
             // The first write stores the volume's owner.
             client.write(1);
@@ -224,8 +258,7 @@ class PairDrivesIT {
                 client.write(100);
                 return null;
             });
-            await().atMost(TIMEOUT)
-                    .until(() -> write.isDone() || primary.status().endsWith("failed"));
+            poll().until(() -> write.isDone() || primary.status().endsWith("failed"));
             primary.drives.run("sync data disk");
             primary.cutPower();
             write.get();
@@ -237,10 +270,10 @@ class PairDrivesIT {
             client.write(50);
             client.flush();
         }
-        secondary.node().signal("TERM");
+        others(primary).forEach(host -> host.node().signal("TERM"));
         primary.node().terminate();
-        secondary.node().await();
-        hosts.forEach(DriveHost::cutPower);
+        others(primary).forEach(host -> host.node().await());
+        cutPower(hosts);
     }
 
     /// One host's drive is faulty. That host's client sees no error.
@@ -254,7 +287,7 @@ class PairDrivesIT {
             client.write(20);
             client.flush();
             awaitStatus(victim, "secondary \\S+ failed");
-            awaitStatus(other(victim), "primary .*");
+            awaitPrimaryOtherThan(victim);
             client.write(20);
             client.flush();
             victim.drives.run("repair data");
@@ -266,7 +299,7 @@ class PairDrivesIT {
         DriveHost victim = primary;
         victim.drives.run("hang " + drive);
         Future<?> switchover = background.submit(() -> victim.attempt("colo-switchover"));
-        awaitStatus(secondary, "primary .*");
+        awaitPrimaryOtherThan(victim);
         try (Connection client = guest.connect(victim.uri())) {
             client.write(20);
             client.flush();
@@ -301,33 +334,58 @@ class PairDrivesIT {
         });
     }
 
-    private void loseSecondary() {
-        secondary.cutPower();
+    private void loseSecondaries() {
+        cutPower(others(primary));
         awaitStatus(primary, "primary degraded up-to-date");
     }
 
-    private void createPair(Setup setup, List<String> environment) throws IOException {
-        for (String name : List.of("a", "b")) {
-            hosts.add(new DriveHost(directory.resolve(name), random.nextLong(), setup, environment));
+    /// Cuts the power of some hosts, none of which can react to the loss of another.
+    private static void cutPower(List<DriveHost> victims) {
+        victims.forEach(DriveHost::suspend);
+        victims.parallelStream().forEach(DriveHost::cutPower);
+    }
+
+    private void createHosts(Layout layout, List<String> environment) throws IOException {
+        for (String name : List.of("a", "b", "c").subList(0, layout.hosts)) {
+            hosts.add(new DriveHost(directory.resolve(name), random.nextLong(), layout.setup, environment));
+        }
+        if (layout.hosts > 2) {
+            etcd = new Etcd(directory);
         }
         startNodes();
-        assertTrue(hosts.getFirst().attempt("colo-failover").has("return"));
+        poll().untilAsserted(() -> {
+            JsonNode reply = hosts.getFirst().attempt("colo-failover");
+            assertTrue(reply.has("return"), reply::toString);
+        });
         recover();
     }
 
     private void startNodes() {
-        hosts.parallelStream().forEach(host -> host.start(other(host)));
+        hosts.parallelStream().forEach(host -> host.start(protocolOptions(host)));
     }
 
-    /// Starts the nodes that are down, waits until the pair is in sync, and finds its primary.
+    /// The members' minimum of 1 lets a primary continue alone, as in a pair. Their heartbeat timeout is shorter,
+    /// because each new primary waits for that long.
+    private String protocolOptions(DriveHost host) {
+        if (etcd == null) {
+            return others(host).getFirst().asPeer() + " --heartbeat-timeout 20";
+        }
+        return "%s --node %s %s --min-replicas 1 --heartbeat-timeout 4"
+                .formatted(
+                        hosts.stream().map(DriveHost::asMember).collect(Collectors.joining(" ")),
+                        host.name(),
+                        String.join(" ", etcd.options()));
+    }
+
+    /// Starts the nodes that are down, waits until all are in sync, and finds the primary.
     private void recover() {
         startNodes();
-        await().atMost(TIMEOUT).untilAsserted(() -> {
-            primary = hosts.get(hosts.getFirst().status().startsWith("primary") ? 0 : 1);
-            secondary = other(primary);
-            assertEquals(
-                    List.of("primary running up-to-date", "secondary running up-to-date"),
-                    List.of(primary.status(), secondary.status()));
+        List<String> inSync = new ArrayList<>(List.of("primary running up-to-date"));
+        inSync.addAll(Collections.nCopies(hosts.size() - 1, "secondary running up-to-date"));
+        poll().untilAsserted(() -> {
+            List<String> statuses = hosts.stream().map(DriveHost::status).toList();
+            assertEquals(inSync, statuses.stream().sorted().toList(), statuses::toString);
+            primary = hosts.get(statuses.indexOf(inSync.getFirst()));
         });
     }
 
@@ -335,25 +393,40 @@ class PairDrivesIT {
         try (Connection client = guest.connect(primary.uri())) {
             client.flush();
         }
-        hosts.forEach(DriveHost::suspend);
-        hosts.forEach(DriveHost::cutPower);
+        cutPower(hosts);
         byte[] content = primary.content();
-        assertEquals(-1, Arrays.mismatch(content, secondary.content()), DRIVES_DIFFER);
+        for (DriveHost host : others(primary)) {
+            assertEquals(-1, Arrays.mismatch(content, host.content()), DRIVES_DIFFER + " on " + host.name());
+        }
         guest.check(content);
     }
 
+    private void awaitPrimaryOtherThan(DriveHost victim) {
+        poll().until(() ->
+                others(victim).stream().anyMatch(host -> host.status().startsWith("primary")));
+    }
+
     private static void awaitStatus(DriveHost host, String pattern) {
-        await().atMost(TIMEOUT).untilAsserted(() -> {
+        poll().untilAsserted(() -> {
             String status = host.status();
             assertTrue(status.matches(pattern), status + " is not " + pattern);
         });
     }
 
-    private DriveHost anyHost() {
-        return hosts.get(random.nextInt(2));
+    /// Each status query opens a connection, so the default interval would take a processor from the nodes.
+    private static ConditionFactory poll() {
+        return await().pollDelay(Duration.ZERO).pollInterval(Duration.ofMillis(100));
     }
 
-    private DriveHost other(DriveHost host) {
-        return hosts.get(1 - hosts.indexOf(host));
+    private DriveHost anyHost() {
+        return hosts.get(random.nextInt(hosts.size()));
+    }
+
+    private DriveHost secondary() {
+        return others(primary).get(random.nextInt(hosts.size() - 1));
+    }
+
+    private List<DriveHost> others(DriveHost host) {
+        return hosts.stream().filter(other -> !other.equals(host)).toList();
     }
 }
