@@ -26,13 +26,13 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.FutureTask;
-import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -49,6 +49,7 @@ class MemberNodesIT {
     Path directory;
 
     private final Map<String, ReplicaNode> nodes = new TreeMap<>();
+    private List<String> names = List.of("a", "b", "c");
     private Etcd etcd;
 
     /// The number of blocks written so far. Block `n` holds `n + 1`.
@@ -161,17 +162,41 @@ class MemberNodesIT {
         }
     }
 
+    @Test
+    void five_members_outlive_three_primaries() throws Exception {
+        names = List.of("a", "b", "c", "d", "e");
+        found();
+        List<String> lost = new ArrayList<>();
+        while (lost.size() < 3) {
+            String victim = primary();
+            String survivor = nodes.keySet().stream()
+                    .filter(name -> !name.equals(victim))
+                    .findFirst()
+                    .orElseThrow();
+            try (RemoteDevice client = open(survivor)) {
+                writeAndCheck(client);
+                crash(victim);
+                writeAndCheck(client);
+            }
+            lost.add(victim);
+        }
+        for (String name : lost) {
+            start(name);
+        }
+        awaitEqual();
+    }
+
     private void found() throws Exception {
-        for (String name : List.of("a", "b", "c")) {
+        for (String name : names) {
             start(name);
         }
         node("a").failover(FailoverTo.LATEST, false);
         awaitEqual();
-        assertEquals(Set.of("a", "b", "c"), node("a").membership().orElseThrow().inSync());
+        assertEquals(Set.copyOf(names), node("a").membership().orElseThrow().inSync());
     }
 
     private void start(String name) throws Exception {
-        List<Member> all = Stream.of("a", "b", "c").map(this::member).toList();
+        List<Member> all = names.stream().map(this::member).toList();
         nodes.put(name, ReplicaNode.start(options(name).members(name, all).build()));
     }
 
