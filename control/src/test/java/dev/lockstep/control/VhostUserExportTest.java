@@ -129,6 +129,31 @@ final class VhostUserExportTest extends DaemonFixture {
         }
     }
 
+    @ParameterizedTest
+    @CsvSource({"file, false, false", "qcow2, false, true", "qcow2, true, false"})
+    void buffered_writes_count_as_lost_if_the_guest_migrates_while_the_server_is_down(
+            String driver, boolean flushed, boolean lost) throws Exception {
+        if (driver.equals("file")) {
+            addFile("disk", SIZE);
+        } else {
+            addImage("disk", driver, SIZE, "");
+        }
+        Path socket = serve(", 'writable': true, 'num-queues': 2");
+        try (TestFrontEnd guest = new TestFrontEnd()) {
+            guest.connect(socket);
+            assertEquals(OK, guest.write(0, 1));
+            guest.migrate();
+            guest.connect(socket);
+            assertEquals(OK, guest.write(0, 2));
+            if (flushed) {
+                assertEquals(OK, guest.flush());
+            }
+            guest.migrateWithoutServer();
+            guest.connect(socket);
+            assertEquals(lost ? -1 : 2, guest.read(0));
+        }
+    }
+
     @Slow
     @ParameterizedTest
     @CsvSource(delimiter = '|', quoteCharacter = '"', textBlock = """

@@ -334,6 +334,7 @@ final class BlockRequest {
     void publish(SplitRing ring) throws ProtocolViolation {
         releaseBuffer();
         chain.writable().write(chain.writable().size() - 1, MemorySegment.ofArray(new byte[] {status}));
+        ring.setNeedsLedger(context.disk.needsLedger());
         ring.complete(chain.head(), replyBytes + 1);
     }
 

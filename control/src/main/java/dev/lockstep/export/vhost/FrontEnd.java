@@ -6,6 +6,7 @@ import dev.lockstep.unix.UnixSocket;
 import java.io.IOException;
 import java.nio.BufferUnderflowException;
 import java.nio.ByteBuffer;
+import java.util.BitSet;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.IntStream;
@@ -70,6 +71,12 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
     private final AtomicLong heldBytes = new AtomicLong();
     private final List<VirtQueue> queues;
 
+    /// The queues that have not started since the ledger was empty. They may belong to a guest that has migrated here.
+    private final BitSet withoutLedger = new BitSet();
+
+    /// Whether the ledger has been begun for a guest that has migrated here.
+    private boolean adopted;
+
     private long features;
     private @Nullable InflightArea inflight;
 
@@ -88,6 +95,7 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
         queues = IntStream.range(0, (int) options.queues())
                 .mapToObj(index -> new VirtQueue(this, index))
                 .toList();
+        withoutLedger.set(0, queues.size());
     }
 
     /// Answers messages until the connection ends.
@@ -212,18 +220,38 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
     /// Stops a queue, as at the end of a live migration, after which another host may serve the guest.
     private void stopQueue(Message message) throws IOException {
         int index = message.payload().getInt();
-        int base = paused(index).stop();
-        handOver();
+        VirtQueue queue = paused(index);
+        int base = queue.stop(!handOver(has(F_LOG_ALL)));
         message.reply(socket, Message.allocate(2 * Integer.BYTES).putInt(index).putInt(base));
     }
 
-    private void handOver() {
+    /// Returns whether another back end would find all of the guest's writes.
+    private boolean handOver(boolean migrating) {
         try {
-            disk.handOver();
+            disk.handOver(migrating);
+            return !disk.hasLostWrites();
         } catch (BlockException e) {
             // A volume is closed before its exports are. The ledger keeps the writes as unflushed.
             LOG.atLevel(e.kind() == BlockException.Kind.GONE ? Level.DEBUG : Level.WARN)
                     .log("{}: cannot flush the guest's last writes: {}", name, e.getMessage());
+            return false;
+        }
+    }
+
+    @Override
+    public void starting(int index, int base, SplitRing ring) throws ProtocolViolation {
+        // After a reset the front end begins at 0, whatever the ring's memory holds.
+        if (withoutLedger.get(index) && (char) base == ring.base()) {
+            if (ring.needsLedger()) {
+                disk.recordLoss();
+            } else if (base != 0 && !adopted) {
+                adopted = true;
+                disk.verify(true);
+            }
+        }
+        withoutLedger.clear(index);
+        if (disk.hasLostWrites()) {
+            ring.setNeedsLedger(true);
         }
     }
 
@@ -244,6 +272,7 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
         try (Descriptor file = message.takeDescriptor()) {
             InflightArea next = InflightArea.open(file, message.payload().getLong(), bytes);
             disk.useLedger(next.ledger());
+            withoutLedger.set(0, queues.size(), !disk.isUsed());
             if (inflight != null) {
                 inflight.close();
             }
@@ -372,7 +401,7 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
         setBackChannel(null);
         try (memory;
                 InflightArea _ = inflight) {
-            handOver();
+            boolean _ = handOver(false);
         }
     }
 }

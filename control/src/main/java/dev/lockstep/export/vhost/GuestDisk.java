@@ -18,6 +18,7 @@ import org.jspecify.annotations.Nullable;
 /// A guest cannot be disconnected, and QEMU hides a restart of this process from it. So a ledger in the
 /// [InflightArea] records which history the guest has used, and whether it has unflushed writes. Each new lease is
 /// checked against the ledger. If writes may be missing, all requests fail until the guest resets the device.
+/// The ledger does not migrate with the guest, so each [SplitRing] shows whether the guest may continue without it.
 final class GuestDisk {
     // The offsets in the ledger.
     private static final long LOST = 0;
@@ -26,7 +27,7 @@ final class GuestDisk {
 
     private final DiskSession session;
 
-    /// Guards: `ledger`, and changes of `writes` and `checked`.
+    /// Guards: `ledger`, `buffersWrites`, and changes of `writes` and `checked`.
     private final ReentrantLock lock = new ReentrantLock();
 
     /// Private memory until the front end sends an in-flight area.
@@ -37,6 +38,11 @@ final class GuestDisk {
 
     /// The lease that was last found to have all writes.
     private volatile @Nullable Lease checked;
+
+    /// Whether a kill of this process would lose unflushed writes. Assumed until a lease has been checked.
+    private boolean buffersWrites = true;
+
+    private volatile boolean needsLedger;
 
     GuestDisk(DiskSession session) {
         this.session = session;
@@ -52,6 +58,7 @@ final class GuestDisk {
         try {
             ledger = shared;
             checked = null;
+            updateNeedsLedger();
         } finally {
             lock.unlock();
         }
@@ -86,19 +93,18 @@ final class GuestDisk {
         if (lease.equals(checked)) {
             return;
         }
-        MemorySegment history = ledger.asSlice(HISTORY, DiskSession.HISTORY_BYTES);
-        byte[] recorded = history.toArray(JAVA_BYTE);
-        boolean used = !Arrays.equals(recorded, new byte[recorded.length]);
-        if (isSet(LOST) || (used && lease.lacksWrites(recorded, isSet(UNFLUSHED)))) {
-            set(LOST, true);
-            checked = null;
+        if (isSet(LOST) || (isUsed() && lease.lacksWrites(history().toArray(JAVA_BYTE), isSet(UNFLUSHED)))) {
+            recordLoss();
             throw new BlockException(
                     Kind.IO,
                     ("%s: writes that were acknowledged to the guest may have been lost, so all its requests fail; "
                                     + "restart the guest")
                             .formatted(lease.gate().description()));
         }
-        history.copyFrom(MemorySegment.ofArray(Arrays.copyOf(lease.history(), recorded.length)));
+        byte[] current = Arrays.copyOf(lease.history(), DiskSession.HISTORY_BYTES);
+        history().copyFrom(MemorySegment.ofArray(current));
+        buffersWrites = lease.lacksWrites(current, true);
+        updateNeedsLedger();
         checked = lease;
     }
 
@@ -133,17 +139,76 @@ final class GuestDisk {
         }
     }
 
-    /// Flushes the guest's unflushed writes, if there are any, before another process may serve the guest.
-    void handOver() throws BlockException {
-        boolean needed;
+    /// Prepares for another process to serve the guest: flushes its unflushed writes, or else checks for a loss that
+    /// an idle guest has not met yet.
+    ///
+    /// @param waits whether the check waits for the disk to become available
+    /// @throws BlockException if unflushed writes remain
+    void handOver(boolean waits) throws BlockException {
+        if (isSetLocked(UNFLUSHED) && !hasLostWrites()) {
+            flush(awaitLease());
+        } else if (isUsed()) {
+            verify(waits);
+        }
+    }
+
+    /// Checks the current lease against the ledger, or begins an empty ledger with it.
+    ///
+    /// @param waits whether to wait for the disk to become available
+    void verify(boolean waits) {
+        try {
+            if (!hasLostWrites() && (waits || session.leaseNow() != null)) {
+                Lease _ = awaitLease();
+            }
+        } catch (BlockException _) {
+            // The ledger has recorded a loss, and a disk that is unavailable is checked by the next request.
+        }
+    }
+
+    /// Whether the ledger has a history, so that this guest has been served with it.
+    boolean isUsed() {
         lock.lock();
         try {
-            needed = isSet(UNFLUSHED) && !isSet(LOST);
+            return !Arrays.equals(history().toArray(JAVA_BYTE), new byte[DiskSession.HISTORY_BYTES]);
         } finally {
             lock.unlock();
         }
-        if (needed) {
-            flush(awaitLease());
+    }
+
+    private MemorySegment history() {
+        return ledger.asSlice(HISTORY, DiskSession.HISTORY_BYTES);
+    }
+
+    boolean hasLostWrites() {
+        return isSetLocked(LOST);
+    }
+
+    /// Fails all requests until the guest resets the device.
+    void recordLoss() {
+        lock.lock();
+        try {
+            set(LOST, true);
+            checked = null;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Whether writes have been lost, or would be if this process were killed now. It does not block.
+    boolean needsLedger() {
+        return needsLedger;
+    }
+
+    private void updateNeedsLedger() {
+        needsLedger = isSet(LOST) || (isSet(UNFLUSHED) && buffersWrites);
+    }
+
+    private boolean isSetLocked(long flag) {
+        lock.lock();
+        try {
+            return isSet(flag);
+        } finally {
+            lock.unlock();
         }
     }
 
@@ -155,5 +220,6 @@ final class GuestDisk {
         ledger.set(JAVA_BYTE, flag, (byte) (value ? 1 : 0));
         // The flag is stored before the request is published.
         VarHandle.releaseFence();
+        updateNeedsLedger();
     }
 }

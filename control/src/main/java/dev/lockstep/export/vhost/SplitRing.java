@@ -38,6 +38,11 @@ final class SplitRing {
     /// `VRING_AVAIL_F_NO_INTERRUPT` and `VRING_USED_F_NO_NOTIFY`.
     private static final int F_SUPPRESS = 1;
 
+    /// A flag of the used ring that drivers ignore: the guest may lack acknowledged writes unless the ledger of
+    /// [GuestDisk] shows otherwise. Unlike the ledger, it is in guest memory, so it migrates with the guest.
+    /// A driver clears it when it sets the ring up. A later release must be able to read it.
+    private static final int F_NEEDS_LEDGER = 0x8000;
+
     /// The offset, in the in-flight area, of the used index up to which the flags have been cleared.
     private static final long CLEARED_INDEX = 0;
 
@@ -67,6 +72,7 @@ final class SplitRing {
 
     private char nextAvailable;
     private char nextUsed;
+    private int usedFlags;
 
     /// The used index at the last [#needsInterrupt].
     private char checkedUsed;
@@ -95,6 +101,7 @@ final class SplitRing {
         nextUsed = load(used, INDEX);
         checkedUsed = nextUsed;
         nextAvailable = (char) base;
+        usedFlags = load(used, FLAGS) & F_NEEDS_LEDGER;
         if (inflight != null) {
             recover(inflight);
         }
@@ -113,6 +120,17 @@ final class SplitRing {
             }
         }
         nextAvailable = (char) (nextUsed + unfinished.size());
+    }
+
+    boolean needsLedger() {
+        return usedFlags != 0;
+    }
+
+    void setNeedsLedger(boolean needs) throws ProtocolViolation {
+        if (needs != needsLedger()) {
+            usedFlags = needs ? F_NEEDS_LEDGER : 0;
+            storeUsed(FLAGS, usedFlags);
+        }
     }
 
     /// Returns the index of the next request to take.
@@ -235,14 +253,14 @@ final class SplitRing {
         if (eventIndex) {
             storeUsed(availableEvent(), nextAvailable);
         }
-        storeUsed(FLAGS, 0);
+        storeUsed(FLAGS, usedFlags);
         VarHandle.fullFence();
     }
 
     /// Saves the guest the notifications while the device polls. An event index does so by falling behind.
     void disableKicks() throws ProtocolViolation {
         if (!eventIndex) {
-            storeUsed(FLAGS, F_SUPPRESS);
+            storeUsed(FLAGS, usedFlags | F_SUPPRESS);
         }
     }
 

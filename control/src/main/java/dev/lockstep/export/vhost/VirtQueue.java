@@ -3,6 +3,7 @@ package dev.lockstep.export.vhost;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.unix.Descriptor;
 import java.io.IOException;
+import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
@@ -28,6 +29,11 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
 
         /// Returns the memory that blocked requests hold, in bytes.
         AtomicLong heldBytes();
+
+        /// Examines a ring before its thread starts.
+        ///
+        /// @param base the index at which the front end expects the queue to continue
+        void starting(int index, int base, SplitRing ring) throws ProtocolViolation;
 
         BlockRequest.Context context(ByteBuffer scratch);
 
@@ -96,9 +102,22 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
     }
 
     /// Stops a paused queue, and returns the index of its next request.
-    int stop() {
+    ///
+    /// @param lacksWrites whether the guest's acknowledged writes may be missing
+    int stop(boolean lacksWrites) {
+        if (kick != null && addresses != null && size > 0) {
+            try {
+                openRing(addresses, null).setNeedsLedger(lacksWrites);
+            } catch (ProtocolViolation | InternalError _) {
+                // The ring is not in guest memory, so no back end can serve it.
+            }
+        }
         setKick(null);
         return base;
+    }
+
+    private SplitRing openRing(SplitRing.Addresses at, @Nullable MemorySegment inflight) throws ProtocolViolation {
+        return new SplitRing(device.memory(), at, size, base, device.has(FrontEnd.F_EVENT_INDEX), inflight);
     }
 
     /// Completes the requests in flight, and takes no further ones until [#resume].
@@ -126,13 +145,8 @@ final class VirtQueue implements QueueWorker.Owner, AutoCloseable {
         }
         try {
             InflightArea inflight = device.inflight();
-            SplitRing ring = new SplitRing(
-                    device.memory(),
-                    addresses,
-                    size,
-                    base,
-                    device.has(FrontEnd.F_EVENT_INDEX),
-                    inflight == null ? null : inflight.queue(index));
+            SplitRing ring = openRing(addresses, inflight == null ? null : inflight.queue(index));
+            device.starting(index, base, ring);
             worker = new QueueWorker(
                     "vhost-queue-" + index, this, ring, device.context(scratch), kick, device.heldBytes());
             return true;

@@ -102,8 +102,28 @@ public final class TestFrontEnd implements AutoCloseable {
         }
     }
 
-    /// Disconnects, and forgets the in-flight area, as a reboot of the guest does.
+    /// Disconnects, forgets the in-flight area and clears the rings' flags, as a reboot of the guest does.
     public void reset() {
+        leaveHost();
+        rings.forEach(ring -> memory.set(JAVA_SHORT, ring.used, (short) 0));
+    }
+
+    /// Stops the queues and disconnects, as the end of a migration does. The next connection is the destination's.
+    public void migrate() throws IOException {
+        for (Ring ring : rings) {
+            int _ = ring.stop();
+        }
+        leaveHost();
+    }
+
+    /// Disconnects without stopping the queues, as a migration does while the server is down. The rings stay as a
+    /// killed
+    /// server would leave them.
+    public void migrateWithoutServer() {
+        leaveHost();
+    }
+
+    private void leaveHost() {
         disconnect();
         if (inflight != null) {
             inflight.close();
@@ -120,7 +140,7 @@ public final class TestFrontEnd implements AutoCloseable {
 
     /// Makes the next connection pass an in-flight area with these contents.
     public void restoreInflightArea(byte[] saved) throws IOException {
-        reset();
+        leaveHost();
         inflight = SharedMemory.createFile(inflightBytes);
         try (SharedMemory area = SharedMemory.map(inflight, 0, inflightBytes)) {
             area.bytes().copyFrom(MemorySegment.ofArray(saved));
@@ -335,7 +355,7 @@ public final class TestFrontEnd implements AutoCloseable {
             VarHandle.fullFence();
             boolean wanted = (declined & EVENT_INDEX) == 0
                     ? memory.get(JAVA_SHORT, used + 4 + 8L * RING_SIZE) == (short) (submitted - 1)
-                    : memory.get(JAVA_SHORT, used) == 0;
+                    : (memory.get(JAVA_SHORT, used) & 1) == 0;
             if (wanted) {
                 kick.signal();
             }
@@ -373,7 +393,7 @@ public final class TestFrontEnd implements AutoCloseable {
 
     @Override
     public void close() {
-        reset();
+        leaveHost();
         List<Descriptor> all = new ArrayList<>(List.of(memoryFile));
         rings.forEach(ring -> all.addAll(List.of(ring.kick, ring.call, ring.error)));
         all.forEach(Descriptor::close);

@@ -248,6 +248,29 @@ final class VhostUserServerTest extends VhostFixture {
         assertEquals(flushed ? 2 : 1, guest.read(0));
     }
 
+    @ParameterizedTest
+    @CsvSource({"true, false", "false, false", "false, true"})
+    void lost_writes_follow_a_guest_through_migrations(boolean flushed, boolean noticed) throws IOException {
+        guest.connect(socket);
+        assertEquals(OK, guest.write(0, 1));
+        if (flushed) {
+            assertEquals(OK, guest.flush());
+        }
+        lease = new TestLease(2, true);
+        if (noticed) {
+            assertEquals(IOERR, guest.flush());
+        }
+        for (int migration = 0; migration < 2; migration++) {
+            guest.migrate();
+            guest.connect(socket);
+        }
+        assertEquals(flushed ? 1 : -1, guest.read(0));
+
+        guest.reset();
+        guest.connect(socket);
+        assertEquals(1, guest.read(0));
+    }
+
     @Test
     void a_write_is_repeated_if_its_lease_ends_before_it_completes() throws IOException {
         disk.hold();
