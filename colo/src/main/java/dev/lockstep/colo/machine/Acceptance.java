@@ -85,9 +85,11 @@ final class Acceptance {
             return Optional.of("this node belongs to a volume with members, and the primary runs a pair");
         }
         Message.Admission admission = join.admission().get();
-        if (!t.node.name.equals(Optional.of(admission.member()))) {
+        if (!t.node.hasMembers() || !t.node.name.equals(Optional.of(admission.member()))) {
             return Optional.of("the node at the address of %s is %s; correct --node there, or the member's address"
-                    .formatted(admission.member(), t.node.name.orElse("the node of a pair")));
+                    .formatted(
+                            admission.member(),
+                            t.node.name.filter(_ -> t.node.hasMembers()).orElse("the node of a pair")));
         }
         if (t.node.record.isPresent()
                 && (join.identity().epoch() <= t.node.epoch()

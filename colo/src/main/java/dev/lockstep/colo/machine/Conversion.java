@@ -119,6 +119,16 @@ final class Conversion {
         }
     }
 
+    /// Adopts the record that a primary's join presents, if this secondary has stored the name that it uses.
+    static void adoptFrom(Transition t, Message.Join join) {
+        boolean sameVolume = t.node.record
+                .filter(it -> it.identity().pair().equals(join.identity().pair()))
+                .isPresent();
+        join.admission()
+                .filter(it -> sameVolume && !t.node.hasMembers() && t.node.name.equals(Optional.of(it.member())))
+                .ifPresent(it -> adopt(t, it.membership()));
+    }
+
     /// Makes an idle node of a pair a member. The pair's bitmap does not follow the members' rule, so all is marked.
     private static void adopt(Transition t, Membership record) {
         boolean continues = t.node.role == Role.PRIMARY

@@ -136,7 +136,10 @@ final class SecondarySide {
                     t.accept(requester, known(t));
                 }
             }
-            case Message.Join join -> Acceptance.begin(t, requester, join);
+            case Message.Join join -> {
+                Conversion.adoptFrom(t, join);
+                Acceptance.begin(t, requester, join);
+            }
             case Message.Checkpoint message -> SecondaryCheckpoint.begin(t, requester, message);
             case Message.Leave message -> SecondaryCheckpoint.beginLast(t, requester, message);
             case Message.PeerStale(Identity primary) -> {
