@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Event;
-import dev.lockstep.colo.machine.Machine;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Refusal;
@@ -17,6 +16,7 @@ import dev.lockstep.colo.machine.StepInput;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.TestSettings;
+import dev.lockstep.colo.machine.entry.Machine;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;

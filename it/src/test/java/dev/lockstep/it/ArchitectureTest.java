@@ -180,6 +180,29 @@ class ArchitectureTest {
                 .anyMatch(member -> dependency.getDescription().startsWith(member.getDescription()));
     }
 
+    /// The packages `core`, `pair` and `members` have public fields only so that they can reach each other.
+    @Test
+    void only_the_state_machine_sees_its_mutable_state() {
+        noClasses()
+                .that()
+                .resideOutsideOfPackage("dev.lockstep.colo.machine.*..")
+                .should()
+                .dependOnClassesThat()
+                .resideInAnyPackage(
+                        "dev.lockstep.colo.machine.core",
+                        "dev.lockstep.colo.machine.pair",
+                        "dev.lockstep.colo.machine.members")
+                .check(PRODUCT);
+    }
+
+    @Test
+    void the_two_replication_protocols_do_not_know_each_other() {
+        slices().matching("dev.lockstep.colo.machine.(pair|members)")
+                .should()
+                .notDependOnEachOther()
+                .check(PRODUCT);
+    }
+
     @Test
     void the_replication_state_machine_and_the_planner_do_no_io() {
         noClasses()

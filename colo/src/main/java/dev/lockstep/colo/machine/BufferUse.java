@@ -16,7 +16,10 @@ public record BufferUse(long bytes, long limitBytes) {
         return bytes > limitBytes / 5 * 4;
     }
 
-    BufferUse emptied() {
+    /// Returns the use after a checkpoint.
+    ///
+    /// @hidden
+    public BufferUse emptied() {
         return new BufferUse(0, limitBytes);
     }
 }

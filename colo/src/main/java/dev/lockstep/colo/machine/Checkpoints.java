@@ -18,7 +18,9 @@ public record Checkpoints(Optional<Duration> every, OnFullBuffers onFullBuffers)
     }
 
     /// Whether a checkpoint is due this long after the last one.
-    boolean areDue(long nanosSince) {
+    ///
+    /// @hidden
+    public boolean areDue(long nanosSince) {
         return every.isPresent() && nanosSince >= every.get().toNanos();
     }
 }

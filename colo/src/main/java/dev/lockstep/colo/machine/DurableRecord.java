@@ -58,7 +58,7 @@ public record DurableRecord(Standing standing, Identity identity, boolean open, 
     }
 
     /// Whether the peer may hold this history too, and could be promoted from it.
-    boolean isShared() {
+    public boolean isShared() {
         return switch (standing) {
             case PAIRED, CHECKPOINTING, FOLLOWING -> true;
             case ALONE, FAILING_OVER, PROMOTED, STALE, INCONSISTENT -> false;

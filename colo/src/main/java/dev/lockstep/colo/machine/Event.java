@@ -7,6 +7,31 @@ import java.util.Optional;
 /// @hidden
 
 public sealed interface Event {
+    /// Whether this event is the outcome of the long action or the call with a ticket.
+    default boolean ends(long ticket) {
+        return ticket != 0
+                && switch (this) {
+                    case Done done -> done.ticket() == ticket;
+                    case Stored stored -> stored.ticket() == ticket;
+                    case Failed failed -> failed.ticket() == ticket;
+                    case MembershipReplaced replaced -> replaced.ticket() == ticket;
+                    case Replied replied -> replied.call() == ticket;
+                    case Refused refused -> refused.call() == ticket;
+                    case Unreachable unreachable -> unreachable.call() == ticket;
+                    default -> false;
+                };
+    }
+
+    /// Returns why a long action or a call failed; empty if this event reports success.
+    default Optional<String> failure() {
+        return switch (this) {
+            case Failed failed -> Optional.of(failed.reason());
+            case Refused refused -> Optional.of(refused.refusal().reason());
+            case Unreachable unreachable -> Optional.of(unreachable.reason());
+            default -> Optional.empty();
+        };
+    }
+
     /// The node's own clock, every [Timing#TICK_NANOS] from [ReplicaState#nextClockNanos].
     record Clock() implements Event {}
 

@@ -54,7 +54,7 @@ public record Identity(Nonce pair, Nonce generation, List<Nonce> ancestors, long
     }
 
     /// Whether `generation` is a part of this history that began with `first` or later.
-    boolean containsSince(Nonce first, Nonce other) {
+    public boolean containsSince(Nonce first, Nonce other) {
         int there = line().indexOf(other);
         return there >= 0 && there <= line().indexOf(first);
     }

@@ -1,6 +1,5 @@
 package dev.lockstep.colo.machine;
 
-import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 
@@ -34,43 +33,5 @@ public record MemberStatus(
         public String label() {
             return name().toLowerCase(Locale.ROOT).replace('_', '-');
         }
-    }
-
-    /// Returns every member of a node's volume; nothing for a pair.
-    static List<MemberStatus> of(ReplicaState node) {
-        return node.memberList().stream().map(member -> of(node, member)).toList();
-    }
-
-    private static MemberStatus of(ReplicaState node, Member member) {
-        String name = member.name();
-        boolean promotable =
-                node.membership.filter(it -> it.inSync().contains(name)).isPresent();
-        MemberState other = node.members.get(name);
-        if (other == null) {
-            boolean primary = node.role == Role.PRIMARY;
-            Condition own = primary || node.state == State.RUNNING
-                    ? Condition.IN_SYNC
-                    : node.peer.connected ? Condition.SYNCING : Condition.DISCONNECTED;
-            return new MemberStatus(
-                    member, primary, own, promotable, Optional.empty(), Optional.empty(), Optional.empty());
-        }
-        if (node.role == Role.PRIMARY) {
-            Condition seen = other.isEqual() && promotable
-                    ? Condition.IN_SYNC
-                    : other.session.isPresent() ? Condition.SYNCING : Condition.DISCONNECTED;
-            return new MemberStatus(member, false, seen, promotable, other.session, other.lastHeard(), other.error);
-        }
-        boolean primary =
-                node.membership.filter(it -> it.primary().equals(name)).isPresent();
-        Condition seen =
-                !primary ? Condition.UNKNOWN : node.peer.connected ? Condition.IN_SYNC : Condition.DISCONNECTED;
-        return new MemberStatus(
-                member,
-                primary,
-                seen,
-                promotable,
-                Optional.empty(),
-                primary ? node.peer.lastHeard() : Optional.empty(),
-                Optional.empty());
     }
 }

@@ -77,7 +77,9 @@ public record Membership(
     }
 
     /// Returns the first record of a volume whose only copy is on `founder`.
-    static Membership first(String founder, List<Member> members, int minReplicas) {
+    ///
+    /// @hidden
+    public static Membership first(String founder, List<Member> members, int minReplicas) {
         Set<String> others = members.stream()
                 .map(Member::name)
                 .filter(name -> !name.equals(founder))
@@ -103,13 +105,17 @@ public record Membership(
     }
 
     /// Returns the next version, with another primary and in-sync set.
-    Membership next(String nextPrimary, Set<String> nextInSync) {
+    ///
+    /// @hidden
+    public Membership next(String nextPrimary, Set<String> nextInSync) {
         return new Membership(
                 version + 1, nextPrimary, members, nextInSync, without(newcomers, nextInSync), minReplicas, writers);
     }
 
     /// Returns the next version, with a newcomer.
-    Membership adding(Member member) {
+    ///
+    /// @hidden
+    public Membership adding(Member member) {
         List<Member> all = Stream.concat(members.stream(), Stream.of(member)).toList();
         Set<String> added = new TreeSet<>(newcomers);
         added.add(member.name());
@@ -117,7 +123,9 @@ public record Membership(
     }
 
     /// Returns the next version, without a member.
-    Membership removing(String name) {
+    ///
+    /// @hidden
+    public Membership removing(String name) {
         List<Member> rest =
                 members.stream().filter(member -> !member.name().equals(name)).toList();
         return new Membership(
@@ -131,7 +139,9 @@ public record Membership(
     }
 
     /// Returns the next version, with other settings.
-    Membership setting(int nextMinReplicas, Set<String> nextWriters) {
+    ///
+    /// @hidden
+    public Membership setting(int nextMinReplicas, Set<String> nextWriters) {
         return new Membership(version + 1, primary, members, inSync, newcomers, nextMinReplicas, nextWriters);
     }
 

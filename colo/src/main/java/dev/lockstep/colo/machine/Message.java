@@ -21,10 +21,10 @@ public sealed interface Message {
     /// @param joining whether a [Join] is to follow, so that the link first checks sizes and addresses
     record Query(boolean joining) implements Request {
         /// The query that precedes a [Join].
-        static final Query BEFORE_JOIN = new Query(true);
+        public static final Query BEFORE_JOIN = new Query(true);
 
         /// The query of role negotiation.
-        static final Query RECORD_ONLY = new Query(false);
+        public static final Query RECORD_ONLY = new Query(false);
     }
 
     /// A secondary's record.
@@ -124,7 +124,7 @@ public sealed interface Message {
         }
     }
 
-    /// Notifies a member that every earlier write is durable on all members. See [dev.lockstep.colo.machine.Sweep].
+    /// Notifies a member that every earlier write is durable on all members. See `Sweep`.
     record SweepMarks(Nonce session, long sweep) implements Request {}
 
     /// Asks a member to become the primary. The sender has stopped serving under this record.
@@ -165,18 +165,18 @@ public sealed interface Message {
     /// @param clean whether the sender has left cleanly and waits to be joined as the secondary
     record TakeOver(Nonce generation, long epoch, boolean clean) implements Request {
         /// Returns the request of a node that has stopped serving with this record.
-        static TakeOver from(DurableRecord record) {
+        public static TakeOver from(DurableRecord record) {
             // After an unclean end the secondary may have taken a checkpoint whose reply was lost.
             return withoutRejoin(record.identity().generation(), record.epoch() + (record.open() ? 1 : 0));
         }
 
         /// Returns the request of a node that does not wait to be joined.
-        static TakeOver withoutRejoin(Nonce generation, long epoch) {
+        public static TakeOver withoutRejoin(Nonce generation, long epoch) {
             return new TakeOver(generation, epoch, false);
         }
 
         /// Returns the request of a switchover, after which the sender waits to be joined.
-        static TakeOver withRejoin(DurableRecord record) {
+        public static TakeOver withRejoin(DurableRecord record) {
             return new TakeOver(record.identity().generation(), record.epoch(), true);
         }
     }

@@ -18,7 +18,7 @@ public record ModeChoice(Mode mode, Source source) {
     ///
     /// Releases without `--mode` allowed `--checkpoint-every` on one node only, so an inferred
     /// `checkpoint` mode is compatible with an inferred `colo` mode.
-    boolean isCompatibleWith(ModeChoice other) {
+    public boolean isCompatibleWith(ModeChoice other) {
         if (mode == other.mode || source == Source.PEER) {
             return true;
         }

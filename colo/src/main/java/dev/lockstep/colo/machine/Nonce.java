@@ -13,7 +13,7 @@ public record Nonce(long high, long low) {
 
     /// Converts between a generation and the baseline of an unfinished resync that began in it. No history contains
     /// that baseline, so it is never taken for a generation in which the peer was in sync.
-    Nonce inverted() {
+    public Nonce inverted() {
         return new Nonce(~high, ~low);
     }
 

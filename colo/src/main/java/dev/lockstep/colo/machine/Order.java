@@ -59,7 +59,7 @@ public sealed interface Order {
     /// @param heldTerm the term in which the group has been the owner; 0 if it never was
     record Acquire(Nonce group, long heldTerm) implements Order {}
 
-    /// An order of the supervisor of a virtual machine. See [StandbyGuest].
+    /// An order of the supervisor of a virtual machine. See `StandbyGuest`.
     enum Supervise implements Order {
         /// Secondary: a standby guest is about to start.
         START_STANDBY,

@@ -10,12 +10,12 @@ import java.util.Optional;
 /// @hidden
 public record Ownership(long term, Nonce group) {
     /// Returns the ownership with the higher term; `ours` if the terms are equal.
-    static Optional<Ownership> newer(Optional<Ownership> ours, Optional<Ownership> theirs) {
+    public static Optional<Ownership> newer(Optional<Ownership> ours, Optional<Ownership> theirs) {
         return termOf(theirs) > termOf(ours) ? theirs : ours;
     }
 
     /// Returns the term of an ownership, or 0 if there has been none.
-    static long termOf(Optional<Ownership> ownership) {
+    public static long termOf(Optional<Ownership> ownership) {
         return ownership.map(Ownership::term).orElse(0L);
     }
 }

@@ -29,7 +29,7 @@ public record Refusal(Code code, String reason) {
     }
 
     /// Whether the node that refused is a primary.
-    boolean isFromPrimary() {
+    public boolean isFromPrimary() {
         return code == Code.PEER_IS_PRIMARY || code == Code.SPLIT_BRAIN;
     }
 }

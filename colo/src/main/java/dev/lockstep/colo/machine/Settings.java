@@ -49,7 +49,7 @@ public record Settings(
     }
 
     /// Returns the configured value for [Membership#minReplicas]; 0 if there is none.
-    int minReplicas() {
+    public int minReplicas() {
         return onPeerLoss == OnPeerLoss.STOP ? Membership.ALL : members.minReplicas();
     }
 
@@ -69,13 +69,13 @@ public record Settings(
     }
 
     /// Whether a restart loses the checkpoint.
-    boolean volatileBuffers() {
+    public boolean volatileBuffers() {
         return buffers != Buffers.DURABLE;
     }
 
     /// Whether writes wait for a peer that is reconnected automatically. They then need the peer during
     /// its resync too; otherwise a peer that returns and fails again would release them.
-    boolean waitsForPeer() {
+    public boolean waitsForPeer() {
         return rejoins && onPeerLoss == OnPeerLoss.STOP;
     }
 }

@@ -39,7 +39,9 @@ public enum State {
     }
 
     /// Whether a node may go from this state to `next`.
-    boolean mayBecome(State next) {
+    ///
+    /// @hidden
+    public boolean mayBecome(State next) {
         return next == FAILED || successors().contains(next);
     }
 

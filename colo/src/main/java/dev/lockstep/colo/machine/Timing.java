@@ -16,17 +16,17 @@ public final class Timing {
     public static final long HEARTBEAT_NANOS_MAX = 1000 * MILLI;
 
     /// The interval at which an unanswered checkpoint, an outdate notice or a disk test is repeated.
-    static final long RETRY_NANOS = 1000 * MILLI;
+    public static final long RETRY_NANOS = 1000 * MILLI;
 
     /// The interval at which a node without a role asks for its peer's record.
-    static final long PROBE_NANOS = 400 * MILLI;
+    public static final long PROBE_NANOS = 400 * MILLI;
 
     /// The time that a primary has to claim at the arbiter, after the heartbeat time-out, before the
     /// secondary claims.
-    static final long CLAIM_HEAD_START_NANOS = 1000 * MILLI;
+    public static final long CLAIM_HEAD_START_NANOS = 1000 * MILLI;
 
     /// The time between the loss of a peer and the first automatic resync.
-    static final long REJOIN_NANOS = 5 * RETRY_NANOS;
+    public static final long REJOIN_NANOS = 5 * RETRY_NANOS;
 
     /// The interval between two sweeps of the members' write-intent bitmaps.
     public static final long SWEEP_NANOS = 10_000 * MILLI;
@@ -34,7 +34,7 @@ public final class Timing {
     private Timing() {}
 
     /// Returns the interval between the heartbeats of two hosts, of which five fit into the time-out.
-    static long heartbeatNanos(long timeoutNanos) {
+    public static long heartbeatNanos(long timeoutNanos) {
         return Math.clamp(timeoutNanos / 5, TICK_NANOS, HEARTBEAT_NANOS_MAX);
     }
 }

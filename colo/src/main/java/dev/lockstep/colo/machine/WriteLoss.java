@@ -21,19 +21,19 @@ public enum WriteLoss {
     }
 
     /// Returns the loss that a generation is marked with.
-    static WriteLoss of(Nonce generation) {
+    public static WriteLoss of(Nonce generation) {
         long upper = generation.high() >>> Integer.SIZE;
         return upper == ANY.mark ? ANY : upper == UNFLUSHED.mark ? UNFLUSHED : NONE;
     }
 
     /// Returns a generation that is marked with this loss, unless it has a more severe mark.
-    Nonce mark(Nonce generation) {
+    public Nonce mark(Nonce generation) {
         return compareTo(of(generation)) <= 0
                 ? generation
                 : new Nonce(mark << Integer.SIZE | (generation.high() & 0xffffffffL), generation.low());
     }
 
-    WriteLoss max(WriteLoss other) {
+    public WriteLoss max(WriteLoss other) {
         return compareTo(other) >= 0 ? this : other;
     }
 }

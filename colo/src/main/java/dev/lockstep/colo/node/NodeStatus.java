@@ -60,7 +60,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 node.hasMembers() ? members.peer() : pairPeer,
                 primary.flatMap(PrimaryExecutor::progress).orElse(null),
                 executor.actor().lastError(),
-                Advice.of(node).map(Advice::text).orElse(null),
+                node.advice().map(Advice::text).orElse(null),
                 disks(),
                 target == null ? null : target.format(),
                 monitor.toString(),

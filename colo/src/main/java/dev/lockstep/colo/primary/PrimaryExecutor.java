@@ -10,7 +10,6 @@ import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
-import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Event;
@@ -159,7 +158,7 @@ public final class PrimaryExecutor implements AutoCloseable {
 
     /// Applies the acknowledgement rule of a state.
     public void installed(ReplicaState node) {
-        pair.permit(Acknowledgement.of(node));
+        pair.permit(node.acknowledgement());
         mode = node.mode();
         pair.diskFailed = node.diskState() == DiskState.FAILED;
         verifier.setVoter(

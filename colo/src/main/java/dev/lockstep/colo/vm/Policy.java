@@ -1,6 +1,5 @@
 package dev.lockstep.colo.vm;
 
-import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
@@ -166,7 +165,7 @@ public final class Policy {
     private static Decision unprotected(Situation now) {
         ReplicaState node = now.node();
         if (now.guest() == GuestState.NONE) {
-            boolean serves = !Acknowledgement.of(node).holds();
+            boolean serves = !node.acknowledgement().holds();
             return serves && now.poweredOn() && now.retryDue() ? Decision.BOOT : emptyBuffers(node);
         }
         boolean ready = now.guest() == GuestState.ACTIVE && node.state() == State.RUNNING && node.isIdle();
@@ -189,7 +188,7 @@ public final class Policy {
     /// Whether the standby guest can no longer take over: this node has continued alone, or the secondary
     /// has accepted another session.
     private static boolean isStandbyOutdated(ReplicaState node, Protection protection) {
-        return Acknowledgement.of(node).isLocalOnly()
+        return node.acknowledgement().isLocalOnly()
                 || node.session().filter(it -> !it.equals(protection.session())).isPresent();
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.core.VolumeOwnership;
 import dev.lockstep.colo.volume.RegisterHistory;
 import java.util.ArrayList;
 import java.util.HashMap;

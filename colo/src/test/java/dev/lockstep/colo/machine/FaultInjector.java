@@ -1,13 +1,14 @@
 package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.SimulatedDrive.Condition;
+import dev.lockstep.colo.machine.pair.PairOperation;
 import java.util.Optional;
 
 /// Injects crashes, disk failures, network partitions and I/O errors into a simulation.
 record FaultInjector(World<?> world) {
     void crash(Host host) {
         if (host.isUp()) {
-            if (!host.pending.isEmpty() && host.up().operation instanceof Operation.Swapping) {
+            if (!host.pending.isEmpty() && host.up().operation instanceof PairOperation.Swapping) {
                 world.hit(Probe.CRASH_BETWEEN_STORE_AND_SWAP);
             }
             world.crash(host, world.chance(40));
@@ -24,7 +25,7 @@ record FaultInjector(World<?> world) {
         boolean hasSuccessor = host.up().hasSuccessor();
         host.step(new Event.DiskFailed("a fault", world.chance(30)));
         if (hasSuccessor && host.isUp()) {
-            Invariants.require(Acknowledgement.of(host.up()).holds(), "a primary whose disk fails gives up its role");
+            Invariants.require(host.up().acknowledgement().holds(), "a primary whose disk fails gives up its role");
             world.hit(Probe.HANDED_OVER_AFTER_A_DISK_FAILURE);
         }
     }

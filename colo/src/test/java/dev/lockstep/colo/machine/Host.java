@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.core.NodeState;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.BitSet;
@@ -36,7 +37,7 @@ abstract class Host {
 
     // Volatile state of the process.
     @Nullable
-    ReplicaState node;
+    NodeState node;
 
     boolean guestOpen;
 
@@ -75,6 +76,11 @@ abstract class Host {
         return name;
     }
 
+    /// Returns the state after a step, with the fields that the runtime does not see.
+    static NodeState state(Step step) {
+        return (NodeState) step.node();
+    }
+
     boolean isUp() {
         return node != null;
     }
@@ -84,8 +90,8 @@ abstract class Host {
         return node != null && !paused;
     }
 
-    ReplicaState up() {
-        ReplicaState current = node;
+    NodeState up() {
+        NodeState current = node;
         if (current == null) {
             throw new IllegalStateException(name + " is down");
         }

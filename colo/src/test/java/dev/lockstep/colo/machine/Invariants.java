@@ -1,7 +1,11 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.Operation.Promoting.Plan;
 import dev.lockstep.colo.machine.PairHost.Write;
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.core.Operation;
+import dev.lockstep.colo.machine.pair.PairOperation;
+import dev.lockstep.colo.machine.pair.PairOperation.Promoting.Plan;
+import dev.lockstep.colo.machine.pair.PairState;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -41,7 +45,7 @@ final class Invariants {
         if (!host.isUp()) {
             return;
         }
-        ReplicaState node = host.up();
+        NodeState node = host.up();
         boolean serving = node.role() == Role.PRIMARY ? host.guestOpen : node.hasCheckpoint();
         if (!serving) {
             return;
@@ -74,7 +78,7 @@ final class Invariants {
         host.acknowledgedValues[write.block] = write.value;
         lastAcknowledged[write.block] = write.value;
         if (world.peer(host).is(Role.PRIMARY)
-                && Acknowledgement.of(world.peer(host).up()).isLocalOnly()) {
+                && world.peer(host).up().acknowledgement().isLocalOnly()) {
             world.hit(Probe.TWO_PRIMARIES_AT_ONCE);
         }
         if (stored.standing() == Standing.PAIRED || stored.standing() == Standing.CHECKPOINTING) {
@@ -101,15 +105,15 @@ final class Invariants {
         }
         // A store that was in progress at a demotion promotes nothing.
         if (record.role() == Role.PRIMARY
-                && (host.is(Role.PRIMARY) || host.up().operation instanceof Operation.Promoting)) {
+                && (host.is(Role.PRIMARY) || host.up().operation instanceof PairOperation.Promoting)) {
             startHistory(host, record);
         }
-        host.swapIsOrdered = host.up().operation instanceof Operation.Swapping swapping
+        host.swapIsOrdered = host.up().operation instanceof PairOperation.Swapping swapping
                 && !host.inconsistent
-                && swapping.kind() != Operation.Swapping.Kind.LAST;
+                && swapping.kind() != PairOperation.Swapping.Kind.LAST;
         host.historyDiscarded = !record.isShared()
                 && (host.historyDiscarded
-                        || (host.up().operation instanceof Operation.Accepting job
+                        || (host.up().operation instanceof PairOperation.Accepting job
                                 && job.join().force()));
         // A resync also takes back the writes that a failover to the checkpoint has dropped.
         if (host.inconsistent
@@ -144,7 +148,7 @@ final class Invariants {
         Standing before = host.stored.map(DurableRecord::standing).orElse(Standing.FOLLOWING);
         // A node that waits for its peer stores a forced start in the same way as a failover.
         boolean alone = record.standing() == Standing.ALONE
-                || (record.standing() == Standing.PROMOTED && host.up().operation instanceof Operation.Degrading);
+                || (record.standing() == Standing.PROMOTED && host.up().operation instanceof PairOperation.Degrading);
         boolean abandonedFailover =
                 before == Standing.FAILING_OVER && (alone || record.standing() != Standing.PROMOTED);
         if (before.role() == Role.PRIMARY && host.is(Role.PRIMARY) && !abandonedFailover) {
@@ -226,14 +230,14 @@ final class Invariants {
     }
 
     /// Called when a node has changed its role.
-    void roleChanged(PairHost host, ReplicaState before, Action.RoleChanged change) {
+    void roleChanged(PairHost host, NodeState before, Action.RoleChanged change) {
         host.promotedByOperator |= change.cause() == RoleChange.OPERATOR;
         if (change.role() == Role.SECONDARY) {
             host.inSession = false;
             world.hit(change.cause() == RoleChange.SWITCHOVER ? Probe.SWITCHED_OVER : Probe.DEMOTED_WITHOUT_A_RESTART);
             return;
         }
-        Optional<Plan> automatic = before.operation instanceof Operation.Promoting promoting
+        Optional<Plan> automatic = before.operation instanceof PairOperation.Promoting promoting
                 ? Optional.of(promoting.plan()).filter(Invariants::isAutomaticFailover)
                 : Optional.empty();
         if (automatic.isPresent()) {
@@ -290,7 +294,7 @@ final class Invariants {
     }
 
     /// Called when a state machine has changed its state.
-    void changed(PairHost host, ReplicaState before, Action.Changed change) {
+    void changed(PairHost host, NodeState before, Action.Changed change) {
         if (change.to() == State.RUNNING && host.is(Role.PRIMARY)) {
             startedRunning(host, change.from() == State.SYNCING);
         } else if (change.from() == State.SYNCING && host.is(Role.SECONDARY)) {
@@ -300,8 +304,8 @@ final class Invariants {
         } else if (change.from() == State.DEGRADED && change.to() == State.RUNNING && before.isIdle()) {
             world.hit(Probe.CONTACT_LOST_AND_REGAINED);
         } else if (change.to() == State.DEGRADED
-                && before.operation instanceof Operation.Joining join
-                && join.plan().purpose() == Operation.Joining.Purpose.START) {
+                && before.operation instanceof PairOperation.Joining join
+                && join.plan().purpose() == PairOperation.Joining.Purpose.START) {
             world.hit(Probe.STARTED_WITHOUT_A_PEER);
         } else if (change.to() == State.FAILED) {
             world.hit(Probe.PRIMARY_FAILED);
@@ -346,7 +350,7 @@ final class Invariants {
     }
 
     /// Called when an operator receives the reply to a command.
-    void answered(PairHost host, ReplicaState before, Action.Answer answer) {
+    void answered(PairHost host, NodeState before, Action.Answer answer) {
         Order order = host.orders.remove(answer.request());
         if (order != null && order.equals(host.advised)) {
             host.advised = null;
@@ -374,10 +378,10 @@ final class Invariants {
         }
     }
 
-    private void checkpointed(PairHost host, ReplicaState before, Action.Answer answer) {
+    private void checkpointed(PairHost host, NodeState before, Action.Answer answer) {
         if (answer.refusal().isPresent()) {
-            if (before.operation instanceof Operation.Checkpointing operation
-                    && operation.stage() == Operation.Checkpointing.Stage.SENT) {
+            if (before.operation instanceof PairOperation.Checkpointing operation
+                    && operation.stage() == PairOperation.Checkpointing.Stage.SENT) {
                 world.hit(Probe.CHECKPOINT_IN_DOUBT_WHEN_THE_PEER_WAS_LOST);
                 DurableRecord known = host.stored.orElseThrow();
                 if (world.peer(host).stored.map(DurableRecord::epoch).orElse(0L) == known.epoch() + 1) {
@@ -401,12 +405,12 @@ final class Invariants {
         world.hit(Probe.CHECKPOINT_ANSWERED);
     }
 
-    private void failedOver(PairHost host, ReplicaState before, Order.Failover order, Action.Answer answer) {
+    private void failedOver(PairHost host, NodeState before, Order.Failover order, Action.Answer answer) {
         if (answer.refusal().isPresent()) {
             world.hit(
-                    before.guestWrote
-                                    && before.operation instanceof Operation.Promoting operation
-                                    && operation.stage() == Operation.Promoting.Stage.DRAINING
+                    ((PairState) before).guestWrote
+                                    && before.operation instanceof PairOperation.Promoting operation
+                                    && operation.stage() == PairOperation.Promoting.Stage.DRAINING
                             ? Probe.FAILOVER_TO_LATEST_REFUSED_AS_THE_GUEST_WROTE
                             : Probe.FAILOVER_REFUSED);
             return;

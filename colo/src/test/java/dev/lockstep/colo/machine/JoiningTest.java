@@ -5,6 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.entry.Machine;
+import dev.lockstep.colo.machine.pair.PairOperation;
+import dev.lockstep.colo.machine.pair.PairState;
 import java.util.BitSet;
 import java.util.List;
 import java.util.Optional;
@@ -21,8 +25,10 @@ class JoiningTest {
         Step step = start(new StartDecision.Join(false), StoredState.of(Optional.empty()), SyncMode.FULL);
         step = replied(step, known(Optional.empty()));
         step = replied(step, new Message.Joined(PEER_ID));
-        step = next(step, new Event.Done(step.node().operation.ticket()));
-        step = next(step, new Event.Failed(step.node().operation.ticket(), Event.FailureSource.STATE_FILE, "no space"));
+        step = next(step, new Event.Done(Host.state(step).operation.ticket()));
+        step = next(
+                step,
+                new Event.Failed(Host.state(step).operation.ticket(), Event.FailureSource.STATE_FILE, "no space"));
         assertEquals(new Action.Exit(Optional.of("no space")), step.actions().getLast());
     }
 
@@ -40,10 +46,10 @@ class JoiningTest {
 
     @Test
     void a_disk_that_may_have_replaced_one_that_served_alone_is_not_copied_automatically() {
-        assertInstanceOf(Operation.Joining.class, longAfterStart(DiskIdentity.SAME).operation);
-        ReplicaState replaced = longAfterStart(DiskIdentity.UNKNOWN);
+        assertInstanceOf(PairOperation.Joining.class, longAfterStart(DiskIdentity.SAME).operation);
+        NodeState replaced = longAfterStart(DiskIdentity.UNKNOWN);
         assertTrue(replaced.isIdle());
-        assertTrue(Advice.of(replaced).orElseThrow().text().contains("not copied automatically"));
+        assertTrue(replaced.advice().orElseThrow().text().contains("not copied automatically"));
     }
 
     @Test
@@ -51,7 +57,7 @@ class JoiningTest {
         Step step = start(new StartDecision.Join(false), StoredState.of(Optional.empty()), SyncMode.FULL);
         step = replied(step, known(Optional.empty()));
         step = replied(step, new Message.Joined(PEER_ID));
-        step = next(step, new Event.Done(step.node().operation.ticket()));
+        step = next(step, new Event.Done(Host.state(step).operation.ticket()));
         assertEquals(new Action.InvalidatePeer(), step.actions().getFirst());
         Action.Store store = assertInstanceOf(Action.Store.class, step.actions().getLast());
         Identity identity = store.record().identity();
@@ -80,29 +86,29 @@ class JoiningTest {
     void a_primary_that_cannot_reach_the_arbiter_keeps_looking_for_its_peer() {
         DurableRecord paired = new DurableRecord(Standing.PAIRED, Identity.first(PEER_ID), true, true);
         StoredState stored = new StoredState(Optional.of(paired), DiskIdentity.SAME, Optional.empty());
-        ReplicaState node =
-                new ReplicaState(TestSettings.arbitrated(), PEER_ID, Role.PRIMARY, State.DEGRADED, stored, 0);
+        NodeState node = new PairState(TestSettings.arbitrated(), PEER_ID, Role.PRIMARY, State.DEGRADED, stored, 0);
         Step step = next(new Step(node, List.of()), new Event.Clock());
-        step = next(step, new Event.Unreachable(step.node().operation.ticket(), "connection refused"));
+        step = next(step, new Event.Unreachable(Host.state(step).operation.ticket(), "connection refused"));
 
-        step = Machine.step(step.node(), new Event.Clock(), new StepInput(Timing.RETRY_NANOS, new Nonce(1, 1)));
+        step = Machine.step(Host.state(step), new Event.Clock(), new StepInput(Timing.RETRY_NANOS, new Nonce(1, 1)));
 
-        assertInstanceOf(Operation.Claiming.class, step.node().operation);
+        assertInstanceOf(PairOperation.Claiming.class, Host.state(step).operation);
         assertTrue(step.actions().stream().anyMatch(Action.Send.class::isInstance), step::toString);
     }
 
     /// Returns a node that served alone, some time after it has restarted and notified its peer.
-    private ReplicaState longAfterStart(DiskIdentity disk) {
+    private NodeState longAfterStart(DiskIdentity disk) {
         DurableRecord alone = new DurableRecord(Standing.ALONE, Identity.first(PEER_ID), true, true);
         Step started = start(
                 new StartDecision.ServeOn(State.DEGRADED),
                 new StoredState(Optional.of(alone), disk, Optional.empty()),
                 SyncMode.UNSPECIFIED);
-        ReplicaState notifying = next(started, new Event.Clock()).node();
-        long call = notifying.peer.outdateNotice.orElseThrow().call();
+        PairState notifying = (PairState) next(started, new Event.Clock()).node();
+        long call = notifying.outdateNotice.orElseThrow().call();
         StepInput later = new StepInput(2 * Timing.REJOIN_NANOS, new Nonce(1, 1));
         Step notified = Machine.step(notifying, new Event.Replied(call, new Message.Acknowledged()), later);
-        return Machine.step(notified.node(), new Event.Clock(), later).node();
+        return (NodeState)
+                Machine.step(notified.node(), new Event.Clock(), later).node();
     }
 
     /// Returns the last action of a restarted primary that has just received its peer's record.
@@ -124,7 +130,7 @@ class JoiningTest {
                 step,
                 new Event.PeerRequest(
                         1, new Message.PeerStale(primary.identity().branch(new Nonce(1, 1)))));
-        step = next(step, new Event.Done(step.node().operation.ticket()));
+        step = next(step, new Event.Done(Host.state(step).operation.ticket()));
         return step.node().record().orElseThrow().standing();
     }
 
@@ -137,11 +143,11 @@ class JoiningTest {
     }
 
     private Step replied(Step step, Message.Reply reply) {
-        return next(step, new Event.Replied(step.node().operation.ticket(), reply));
+        return next(step, new Event.Replied(Host.state(step).operation.ticket(), reply));
     }
 
     private Step next(Step step, Event event) {
-        return Machine.step(step.node(), event, input());
+        return Machine.step(Host.state(step), event, input());
     }
 
     private StepInput input() {

@@ -2,6 +2,11 @@ package dev.lockstep.colo.machine;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.core.Requester;
+import dev.lockstep.colo.machine.entry.Machine;
+import dev.lockstep.colo.machine.pair.PairOperation;
+import dev.lockstep.colo.machine.pair.PairState;
 import java.util.List;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
@@ -13,15 +18,15 @@ class LeavingTest {
     @Test
     void a_stop_succeeds_when_the_new_primarys_first_request_overtakes_its_reply_to_the_handover() {
         DurableRecord left = new DurableRecord(Standing.PAIRED, Identity.first(new Nonce(0, 2)), false, true);
-        ReplicaState node = new ReplicaState(
+        NodeState node = new PairState(
                 TestSettings.of(Settings.Buffers.VOLATILE, true, true),
                 new Nonce(0, 3),
                 Role.PRIMARY,
                 State.WAITING,
                 StoredState.of(Optional.of(left)),
                 0);
-        node.operation = new Operation.Leaving(
-                Operation.Leaving.Stage.HANDING_OVER, 1, new Requester.Operator(7), new Order.Quit(0), 0);
+        node.operation = new PairOperation.Leaving(
+                PairOperation.Leaving.Stage.HANDING_OVER, 1, new Requester.Operator(7), new Order.Quit(0), 0);
 
         Message.PeerStale notice = new Message.PeerStale(left.identity().branch(new Nonce(0, 4)));
         List<Action> actions =

@@ -4,6 +4,7 @@ import static dev.lockstep.colo.machine.Invariants.require;
 
 import dev.lockstep.colo.machine.MemberWorkload.Outcome;
 import dev.lockstep.colo.machine.MemberWorkload.Request;
+import dev.lockstep.colo.machine.core.NodeState;
 import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.HashMap;
@@ -78,7 +79,7 @@ final class MemberInvariants {
             }
             for (SimulatedSession session : primary.sessions) {
                 if (session.isOpen() && session.isAdmitted() && differs(session)) {
-                    ReplicaState member = session.member.up();
+                    NodeState member = session.member.up();
                     require(
                             member.lostUnflushedWrites || !(primary.up().isInSync(session.id) || member.inSync()),
                             EQUAL);

@@ -1,7 +1,12 @@
 package dev.lockstep.colo.machine;
 
-import dev.lockstep.colo.machine.MemberState.Stage;
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.members.MemberPeer;
+import dev.lockstep.colo.machine.members.MemberPeer.Stage;
+import dev.lockstep.colo.machine.members.MemberState;
 import java.util.BitSet;
+import java.util.Collection;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Collectors;
@@ -10,9 +15,9 @@ import java.util.stream.Collectors;
 enum MemberMutant implements Mutation {
     SKIPS_THE_RECONCILIATION_OF_SURVIVORS(MemberInvariants.EQUAL) {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             if (before.role() == Role.SECONDARY && step.node().role() == Role.PRIMARY) {
-                step.node().members.values().forEach(member -> member.equalAtSwitchover = true);
+                others(step).forEach(member -> member.equalAtSwitchover = true);
             }
             return step;
         }
@@ -20,14 +25,14 @@ enum MemberMutant implements Mutation {
     PROMOTES_A_MEMBER_OUTSIDE_THE_SET(
             MemberInvariants.KEEPS_FLUSHED, MemberInvariants.ONE_SERVES, Clients.LOSS_IS_MARKED) {
         @Override
-        public boolean comparesRecord(ReplicaState node) {
+        public boolean comparesRecord(NodeState node) {
             return node.role() == Role.PRIMARY;
         }
     },
     ADDS_A_MEMBER_BEFORE_IT_HAS_EVERY_WRITE(MemberInvariants.ADDED_IS_COMPLETE) {
         @Override
-        public Step after(ReplicaState before, Step step) {
-            for (MemberState member : step.node().members.values()) {
+        public Step after(NodeState before, Step step) {
+            for (MemberPeer member : others(step)) {
                 if (member.stage == Stage.COPYING
                         && !step.node().membership().orElseThrow().inSync().contains(member.name)) {
                     member.required = true;
@@ -39,32 +44,34 @@ enum MemberMutant implements Mutation {
     },
     ACKNOWLEDGES_BEFORE_A_REMOVAL_IS_RECORDED(MemberInvariants.SET_HAS_WRITES) {
         @Override
-        public Acknowledgement rule(ReplicaState node) {
-            return node.hasMembers() && node.recording.proposal.isPresent()
+        public Acknowledgement rule(NodeState node) {
+            return node instanceof MemberState member && member.recording.proposal.isPresent()
                     ? new Acknowledgement(
                             false,
                             node.sessions().keySet().stream()
                                     .filter(node::isInSync)
                                     .collect(Collectors.toSet()))
-                    : Acknowledgement.of(node);
+                    : node.acknowledgement();
         }
     },
     IGNORES_THE_MINIMUM(MemberInvariants.MINIMUM) {
         @Override
-        public Step after(ReplicaState before, Step step) {
-            step.node().recording.overridden = step.node().role() == Role.PRIMARY;
+        public Step after(NodeState before, Step step) {
+            if (step.node() instanceof MemberState node) {
+                node.recording.overridden = node.role() == Role.PRIMARY;
+            }
             return step;
         }
     },
     READS_WITHOUT_A_LEASE(MemberInvariants.ONE_SERVES) {
         @Override
-        public boolean mayRead(ReplicaState node, long nanos) {
+        public boolean mayRead(NodeState node, long nanos) {
             return true;
         }
     },
     IGNORES_THE_MARKS_OF_A_MEMBER(MemberInvariants.EQUAL) {
         @Override
-        public Event before(ReplicaState node, Event event) {
+        public Event before(NodeState node, Event event) {
             return event instanceof Event.Replied(long call, Message.Joined(Nonce session, Optional<Diverged> marks))
                     ? new Event.Replied(
                             call, new Message.Joined(session, marks.map(_ -> new Diverged(session, new BitSet()))))
@@ -83,5 +90,9 @@ enum MemberMutant implements Mutation {
 
     MemberMutant(String... rules) {
         this.rules = Set.of(rules);
+    }
+
+    private static Collection<MemberPeer> others(Step step) {
+        return step.node() instanceof MemberState node ? node.members.values() : List.of();
     }
 }

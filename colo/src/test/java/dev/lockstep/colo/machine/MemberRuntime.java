@@ -1,6 +1,8 @@
 package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.entry.Machine;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
@@ -37,7 +39,7 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                 false,
                 world.nonce(),
                 world.input());
-        run(host, step.node(), step);
+        run(host, Host.state(step), step);
     }
 
     /// Passes an event to the machine. Like the link, it grows a smaller disk of a member that is about to be joined.
@@ -59,7 +61,7 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
     }
 
     @Override
-    void execute(MemberHost host, ReplicaState before, Action action) {
+    void execute(MemberHost host, NodeState before, Action action) {
         switch (action) {
             case Action.Store _,
                     Action.Flush _,

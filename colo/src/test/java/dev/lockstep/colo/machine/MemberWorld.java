@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine;
 
 import static dev.lockstep.colo.machine.Invariants.require;
 
+import dev.lockstep.colo.machine.core.NodeState;
 import java.util.Arrays;
 import java.util.Comparator;
 import java.util.EnumMap;
@@ -273,12 +274,12 @@ final class MemberWorld extends World<MemberHost> {
         for (MemberHost member : members()) {
             require(Arrays.equals(primary.contents(), member.contents()), "the drives of all members are equal");
             require(member.size >= primary.size, "every member has been grown");
-            ReplicaState node = member.up();
+            NodeState node = member.up();
             require(
                     !node.hasMembers()
                             || (node.error().isEmpty()
                                     && node.holdReason().isEmpty()
-                                    && Advice.of(node).isEmpty()),
+                                    && node.advice().isEmpty()),
                     "a member that is in sync reports no problem");
         }
         require(hosts.stream().allMatch(host -> host.orders.isEmpty()), "every command is answered");

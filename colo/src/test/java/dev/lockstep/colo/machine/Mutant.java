@@ -1,5 +1,7 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.pair.PairOperation;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -9,14 +11,14 @@ import java.util.function.UnaryOperator;
 enum Mutant implements Mutation {
     ACKNOWLEDGES_BEFORE_STALE_IS_STORED {
         @Override
-        public Acknowledgement rule(ReplicaState node) {
-            return node.state() == State.DEGRADED ? Acknowledgement.LOCAL_ONLY : Acknowledgement.of(node);
+        public Acknowledgement rule(NodeState node) {
+            return node.state() == State.DEGRADED ? Acknowledgement.LOCAL_ONLY : node.acknowledgement();
         }
     },
     ACKNOWLEDGES_UNREPLICATED_WRITES {
         @Override
-        public Acknowledgement rule(ReplicaState node) {
-            return node.state() == State.RUNNING ? Acknowledgement.LOCAL_ONLY : Acknowledgement.of(node);
+        public Acknowledgement rule(NodeState node) {
+            return node.state() == State.RUNNING ? Acknowledgement.LOCAL_ONLY : node.acknowledgement();
         }
     },
     DOES_NOT_FENCE {
@@ -39,13 +41,13 @@ enum Mutant implements Mutation {
     },
     RESUMES_AFTER_A_CRASH_WITHOUT_A_SYNC {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return withStoredRecord(step, DurableRecord::closed);
         }
     },
     KEEPS_GENERATION_ON_PROMOTION {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return withStoredRecord(
                     step,
                     next -> before.record().isPresent()
@@ -57,21 +59,21 @@ enum Mutant implements Mutation {
     },
     DOES_NOT_STORE_STALE_STATE {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return withStoredRecord(
                     step, next -> next.standing() == Standing.STALE ? next.as(Standing.FOLLOWING) : next);
         }
     },
     DOES_NOT_STORE_INCONSISTENT_STATE {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return withStoredRecord(
                     step, next -> next.standing() == Standing.INCONSISTENT ? next.as(Standing.FOLLOWING) : next);
         }
     },
     FORCES_EVERY_FAILOVER {
         @Override
-        public Event before(ReplicaState node, Event event) {
+        public Event before(NodeState node, Event event) {
             return event instanceof Event.OperatorCommand(long request, Order.Failover order)
                     ? new Event.OperatorCommand(request, new Order.Failover(order.to(), true))
                     : event;
@@ -85,9 +87,9 @@ enum Mutant implements Mutation {
     },
     TREATS_LOST_CHECKPOINT_REPLY_AS_SUCCESS {
         @Override
-        public Event before(ReplicaState node, Event event) {
+        public Event before(NodeState node, Event event) {
             return event instanceof Event.Unreachable unreachable
-                            && node.operation instanceof Operation.Checkpointing operation
+                            && node.operation instanceof PairOperation.Checkpointing operation
                             && operation.ticket() == unreachable.call()
                     ? new Event.Replied(
                             unreachable.call(),
@@ -97,14 +99,14 @@ enum Mutant implements Mutation {
     },
     RESUMES_GUEST_BEFORE_CHECKPOINT_REPLY {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             List<Action> actions = new ArrayList<>(step.actions());
             for (Action action : step.actions()) {
                 if (action instanceof Action.Send send && send.request() instanceof Message.Checkpoint) {
                     actions.add(new Action.OpenGuest());
                 }
             }
-            return new Step(step.node(), actions);
+            return new Step(Host.state(step), actions);
         }
     },
     TAKES_UNREQUESTED_CHECKPOINTS {
@@ -125,25 +127,25 @@ enum Mutant implements Mutation {
     },
     DEGRADES_WITHOUT_A_GRANT {
         @Override
-        public Event before(ReplicaState node, Event event) {
-            return event instanceof Event.Failed failed && node.operation instanceof Operation.Claiming
+        public Event before(NodeState node, Event event) {
+            return event instanceof Event.Failed failed && node.operation instanceof PairOperation.Claiming
                     ? new Event.Done(failed.ticket())
                     : event;
         }
     },
     PROMOTES_WITHOUT_A_GRANT {
         @Override
-        public Event before(ReplicaState node, Event event) {
+        public Event before(NodeState node, Event event) {
             return event instanceof Event.Failed failed
-                            && node.operation instanceof Operation.Promoting operation
-                            && operation.stage() == Operation.Promoting.Stage.CLAIMING
+                            && node.operation instanceof PairOperation.Promoting operation
+                            && operation.stage() == PairOperation.Promoting.Stage.CLAIMING
                     ? new Event.Done(failed.ticket())
                     : event;
         }
     },
     ALWAYS_RESYNCS_PARTIALLY {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return mapActions(
                     step, action -> action instanceof Action.InvalidatePeer ? new Action.Warn("skipped") : action);
         }
@@ -157,7 +159,7 @@ enum Mutant implements Mutation {
 
     DOES_NOT_LABEL_BUFFERS {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return mapActions(
                     step,
                     action -> action instanceof Action.Drain drain
@@ -167,20 +169,20 @@ enum Mutant implements Mutation {
     },
     IGNORES_A_DISK_FAILURE {
         @Override
-        public Event before(ReplicaState node, Event event) {
+        public Event before(NodeState node, Event event) {
             return event instanceof Event.DiskFailed ? new Event.Filling() : event;
         }
     },
     DOES_NOT_NOTICE_A_SECONDARY_GUEST {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return mapActions(
                     step, action -> action instanceof Action.DisconnectClients ? new Action.Warn("skip") : action);
         }
     },
     ANSWERS_A_CHECKPOINT_WITHOUT_SWAPPING {
         @Override
-        public Step after(ReplicaState before, Step step) {
+        public Step after(NodeState before, Step step) {
             return mapActions(step, action -> action instanceof Action.SwapBuffers ? new Action.Warn("skip") : action);
         }
     };
@@ -200,7 +202,7 @@ enum Mutant implements Mutation {
                                         var enrolment)
                         ? new Action.Store(ticket, change.apply(record), lastSynced, disk, owner, enrolment)
                         : action);
-        ReplicaState modified = step.node().copy();
+        NodeState modified = Host.state(step).copy();
         modified.record = modified.record.map(change);
         return new Step(modified, changed.actions());
     }
@@ -208,6 +210,6 @@ enum Mutant implements Mutation {
     private static Step mapActions(Step step, UnaryOperator<Action> change) {
         List<Action> actions = new ArrayList<>(step.actions());
         actions.replaceAll(change);
-        return new Step(step.node(), actions);
+        return new Step(Host.state(step), actions);
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.vm.Policy;
 import dev.lockstep.colo.vm.Situation;
 
@@ -14,18 +15,18 @@ interface Mutation {
     }
 
     /// Modifies a step before it is executed.
-    default Step after(ReplicaState before, Step step) {
+    default Step after(NodeState before, Step step) {
         return step;
     }
 
     /// Returns the event that the state machine receives in place of the original.
-    default Event before(ReplicaState node, Event event) {
+    default Event before(NodeState node, Event event) {
         return event;
     }
 
     /// Returns the rule for acknowledging writes.
-    default Acknowledgement rule(ReplicaState node) {
-        return Acknowledgement.of(node);
+    default Acknowledgement rule(NodeState node) {
+        return node.acknowledgement();
     }
 
     /// Returns a supervisor's next step.
@@ -44,7 +45,7 @@ interface Mutation {
     }
 
     /// Whether a primary may answer a read.
-    default boolean mayRead(ReplicaState node, long nanos) {
+    default boolean mayRead(NodeState node, long nanos) {
         return node.mayRead(nanos);
     }
 
@@ -74,7 +75,7 @@ interface Mutation {
     }
 
     /// Whether the arbiter compares the membership record before it replaces it for a node.
-    default boolean comparesRecord(ReplicaState node) {
+    default boolean comparesRecord(NodeState node) {
         return true;
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.entry.Machine;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
@@ -14,7 +15,7 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
             return;
         }
         boolean force = !world.arbitrated && world.chance(15);
-        Optional<Advice> advice = Advice.of(host.up()).filter(it -> it.order().isPresent());
+        Optional<Advice> advice = host.up().advice().filter(it -> it.order().isPresent());
         // With an arbiter, a forced command states that the peer is gone, which it is not here.
         boolean overridesArbiter = advice.flatMap(Advice::order)
                 .filter(it ->
@@ -134,7 +135,7 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
             world.hit(Probe.COMMIT_RESUMED_AFTER_A_RESTART);
         }
         host.restartedInSession = host.inSession;
-        runtime.run(host, step.node(), step);
+        runtime.run(host, Host.state(step), step);
         if (host.guestWrote && host.is(Role.SECONDARY)) {
             runtime.step(host, new Event.GuestWrote());
         }

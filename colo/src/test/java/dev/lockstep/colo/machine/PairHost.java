@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.pair.PairOperation;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -114,7 +115,7 @@ final class PairHost extends Host {
 
     @Override
     void step(Event event) {
-        if (up().operation instanceof Operation.Joining joining && Machine.ends(joining.ticket(), event)) {
+        if (up().operation instanceof PairOperation.Joining joining && event.ends(joining.ticket())) {
             if (event instanceof Event.Replied replied) {
                 recordDivergence(replied.reply());
             } else if (event instanceof Event.Refused) {

@@ -1,5 +1,8 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.core.Trigger;
+import dev.lockstep.colo.machine.pair.PairOperation;
 import java.util.Arrays;
 import java.util.Optional;
 
@@ -22,7 +25,7 @@ final class PairRuntime extends SimulatedRuntime<PairHost> {
     }
 
     @Override
-    void execute(PairHost host, ReplicaState before, Action action) {
+    void execute(PairHost host, NodeState before, Action action) {
         switch (action) {
             case Action.Store it -> host.pending.add(it);
             case Action.Flush it -> host.pending.add(it);
@@ -34,8 +37,8 @@ final class PairRuntime extends SimulatedRuntime<PairHost> {
                 Invariants.require(
                         !host.diskFailed
                                 || it.claim().terms() == Claim.Terms.IN_ANY_CASE
-                                || (host.up().operation instanceof Operation.Promoting promoting
-                                        && promoting.plan().trigger() == Operation.Promoting.Trigger.HANDOVER),
+                                || (host.up().operation instanceof PairOperation.Promoting promoting
+                                        && promoting.plan().trigger() == Trigger.HANDOVER),
                         "a node with a failed disk claims only a role that is handed over");
                 host.pending.add(it);
             }
@@ -96,10 +99,10 @@ final class PairRuntime extends SimulatedRuntime<PairHost> {
             case Action.Changed it -> world.invariants.changed(host, before, it);
             case Action.Warn it -> {}
             case Action.Exit it -> {
-                if (it.failure().isPresent() && before.operation instanceof Operation.Joining) {
+                if (it.failure().isPresent() && before.operation instanceof PairOperation.Joining) {
                     world.hit(Probe.JOIN_REFUSED);
                 }
-                if (it.failure().isPresent() && before.operation instanceof Operation.Claiming) {
+                if (it.failure().isPresent() && before.operation instanceof PairOperation.Claiming) {
                     world.hit(Probe.SUPERSEDED_BY_ITS_SECONDARY);
                 }
                 world.crash(host, false);

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.PairHost.Write;
+import dev.lockstep.colo.machine.pair.PairOperation;
 import java.util.Optional;
 
 /// Simulates guest writes and resync writes, one stage at a time.
@@ -62,7 +63,7 @@ record PairWorkload(PairWorld world, PairRuntime runtime) {
             world.clients.acknowledged(host, write);
             world.supervisor(host).acknowledged(write);
         } else if (rule.holds()) {
-            boolean storing = host.up().operation instanceof Operation.Degrading;
+            boolean storing = host.up().operation instanceof PairOperation.Degrading;
             world.hit(storing ? Probe.WRITE_SUSPENDED_UNTIL_STALE_STORED : Probe.WRITE_SUSPENDED_WITHOUT_PEER);
         }
     }

@@ -3,6 +3,9 @@ package dev.lockstep.colo.machine;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.colo.machine.entry.Machine;
+import dev.lockstep.colo.machine.pair.PairState;
+import dev.lockstep.colo.machine.pair.Promotion;
 import java.util.List;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
@@ -14,13 +17,13 @@ class PromotionTest {
 
     @Test
     void a_disk_that_may_not_be_the_one_of_its_record_is_no_base_for_a_partial_resync() {
-        assertEquals(Optional.of(GENERATION), failover(DiskIdentity.SAME).node().peer.lastSynced);
-        assertEquals(Optional.empty(), failover(DiskIdentity.UNKNOWN).node().peer.lastSynced);
+        assertEquals(Optional.of(GENERATION), Host.state(failover(DiskIdentity.SAME)).lastSynced);
+        assertEquals(Optional.empty(), Host.state(failover(DiskIdentity.UNKNOWN)).lastSynced);
     }
 
     @Test
     void a_replaced_disk_is_not_promoted_without_force() {
-        ReplicaState node = stoppedSecondary(DiskIdentity.CHANGED).node();
+        PairState node = (PairState) stoppedSecondary(DiskIdentity.CHANGED).node();
         assertEquals(DiskState.INCONSISTENT, node.diskState());
         for (FailoverTo to : FailoverTo.values()) {
             assertTrue(Promotion.refusal(node, new Order.Failover(to, false))
@@ -43,7 +46,8 @@ class PromotionTest {
     private static Step failover(DiskIdentity disk) {
         Order failover = new Order.Failover(FailoverTo.CHECKPOINT, false);
         Step step = Machine.step(stoppedSecondary(disk).node(), new Event.OperatorCommand(1, failover), NOW);
-        return Machine.step(step.node(), new Event.Done(step.node().operation.ticket()), NOW);
+        return Machine.step(
+                Host.state(step), new Event.Done(Host.state(step).operation.ticket()), NOW);
     }
 
     @Test
@@ -53,12 +57,12 @@ class PromotionTest {
         for (int tick = 0; tick < 3; tick++) {
             String reason = "no space at " + tick;
             step = Machine.step(
-                    step.node(),
-                    new Event.Failed(step.node().operation.ticket(), Event.FailureSource.LOCAL, reason),
+                    Host.state(step),
+                    new Event.Failed(Host.state(step).operation.ticket(), Event.FailureSource.LOCAL, reason),
                     NOW);
             assertEquals(tick == 0 ? List.of(new Action.Warn("failover: " + reason)) : List.of(), step.actions());
             assertEquals(Optional.of("failover: " + reason), step.node().error());
-            step = Machine.step(step.node(), new Event.Clock(), NOW);
+            step = Machine.step(Host.state(step), new Event.Clock(), NOW);
         }
     }
 }

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.entry.Machine;
 import java.util.List;
 
 /// The runtime of a simulated host: it steps the real state machine and carries out its actions.
@@ -11,7 +13,7 @@ abstract class SimulatedRuntime<H extends Host> {
     }
 
     /// Carries out a short action, or adds a long one to [Host#pending].
-    abstract void execute(H host, ReplicaState before, Action action);
+    abstract void execute(H host, NodeState before, Action action);
 
     /// Completes the long action at an index of [Host#pending], if possible.
     abstract void finish(H host, int index);
@@ -20,16 +22,16 @@ abstract class SimulatedRuntime<H extends Host> {
         if (!host.isUp()) {
             return;
         }
-        ReplicaState before = host.up();
+        NodeState before = host.up();
         Event seen = world.mutation.before(before, event);
         world.trace(() -> host.name + " <- " + seen);
         run(host, before, Machine.step(before, seen, world.input()));
     }
 
     /// Installs a step's state and carries out its actions. The host may crash before each.
-    void run(H host, ReplicaState before, Step decided) {
+    void run(H host, NodeState before, Step decided) {
         Step step = world.mutation.after(before, decided);
-        host.node = step.node();
+        host.node = Host.state(step);
         for (Action action : step.actions()) {
             if (!host.isUp() || world.crashesNow(host)) {
                 return;

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.colo.machine.core.NodeState;
 import java.util.ArrayList;
 import java.util.EnumMap;
 import java.util.List;
@@ -100,7 +101,7 @@ class SimulationTest {
     void stale_reads_late_writes_and_forgotten_owners_are_caught() {
         Mutation readsWithoutLease = new Mutation() {
             @Override
-            public boolean mayRead(ReplicaState node, long nanos) {
+            public boolean mayRead(NodeState node, long nanos) {
                 return node.role() == Role.PRIMARY;
             }
         };
@@ -112,7 +113,7 @@ class SimulationTest {
         };
         Mutation ignoresTerm = new Mutation() {
             @Override
-            public Event before(ReplicaState node, Event event) {
+            public Event before(NodeState node, Event event) {
                 return event instanceof Event.OperatorCommand(long request, Order.Acquire order)
                         ? new Event.OperatorCommand(request, new Order.Acquire(order.group(), 0))
                         : event;
@@ -120,13 +121,13 @@ class SimulationTest {
         };
         Mutation storesNoOwner = new Mutation() {
             @Override
-            public Step after(ReplicaState before, Step step) {
+            public Step after(NodeState before, Step step) {
                 List<Action> actions = new ArrayList<>(step.actions());
                 actions.replaceAll(action -> action instanceof Action.Store it
                         ? new Action.Store(
                                 it.ticket(), it.record(), it.lastSynced(), it.disk(), Optional.empty(), it.enrolment())
                         : action);
-                return new Step(step.node(), actions);
+                return new Step(Host.state(step), actions);
             }
         };
         for (Mutation mutant : List.of(readsWithoutLease, admitsOldChannels, ignoresTerm, storesNoOwner)) {
@@ -142,8 +143,8 @@ class SimulationTest {
     void a_node_that_does_not_mark_the_loss_of_unflushed_writes_is_caught() {
         Mutation forgetsLoss = new Mutation() {
             @Override
-            public Step after(ReplicaState before, Step step) {
-                ReplicaState node = step.node().copy();
+            public Step after(NodeState before, Step step) {
+                NodeState node = Host.state(step).copy();
                 node.unmarkedLoss = WriteLoss.NONE;
                 return new Step(node, step.actions());
             }
@@ -177,15 +178,15 @@ class SimulationTest {
         }
         Mutation ignoresBufferUsage = new Mutation() {
             @Override
-            public Event before(ReplicaState node, Event event) {
+            public Event before(NodeState node, Event event) {
                 return event instanceof Event.Buffered ? new Event.Clock() : event;
             }
         };
         Mutation neverSuspendsGuest = new Mutation() {
             @Override
-            public Step after(ReplicaState before, Step step) {
+            public Step after(NodeState before, Step step) {
                 boolean suspends = step.actions().equals(List.of(new Action.ShutGuest()));
-                return suspends ? new Step(step.node(), List.of()) : step;
+                return suspends ? new Step(Host.state(step), List.of()) : step;
             }
         };
         for (Mutation mutant : List.of(ignoresBufferUsage, neverSuspendsGuest)) {

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.colo.machine.core.NodeState;
 import java.util.EnumMap;
 import java.util.Map;
 import java.util.Optional;
@@ -21,7 +22,7 @@ class SingleFaultTest {
     enum Defect implements Mutation {
         OVERWRITES_A_NEWER_SECONDARY(SingleFault.POWER_CUT, "a single fault loses no acknowledged write") {
             @Override
-            public Event before(ReplicaState node, Event event) {
+            public Event before(NodeState node, Event event) {
                 return event instanceof Event.Replied(long call, Message.Known it)
                         ? new Event.Replied(
                                 call,
@@ -55,7 +56,7 @@ class SingleFaultTest {
             }
 
             @Override
-            public Event before(ReplicaState node, Event event) {
+            public Event before(NodeState node, Event event) {
                 return event instanceof Event.PeerRequest(long call, Message.TakeOver it)
                                 && node.diskFailure.isPresent()
                         ? new Event.PeerRequest(call, Message.TakeOver.withoutRejoin(it.generation(), -1))
@@ -65,7 +66,7 @@ class SingleFaultTest {
         LEAVES_AN_UNUSED_GRANT(
                 SingleFault.LOST_ARBITER_REPLY, "either node of a running pair can continue without the other") {
             @Override
-            public Event before(ReplicaState node, Event event) {
+            public Event before(NodeState node, Event event) {
                 return event instanceof Event.GrantRead ? new Event.Filling() : event;
             }
         };

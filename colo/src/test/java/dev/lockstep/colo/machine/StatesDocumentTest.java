@@ -2,6 +2,9 @@ package dev.lockstep.colo.machine;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import dev.lockstep.colo.machine.entry.Machine;
+import dev.lockstep.colo.machine.pair.PairState;
+import dev.lockstep.colo.machine.pair.Promotion;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -141,7 +144,7 @@ class StatesDocumentTest {
                     instanceof StartDecision.Follow follow)) {
                 return;
             }
-            ReplicaState node = Machine.start(
+            PairState node = (PairState) Machine.start(
                             follow,
                             SETTINGS,
                             StoredState.of(record),

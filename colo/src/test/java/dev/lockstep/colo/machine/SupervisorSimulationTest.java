@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.vm.Policy;
 import dev.lockstep.colo.vm.Policy.Decision;
 import dev.lockstep.colo.vm.Situation;
@@ -69,7 +70,7 @@ class SupervisorSimulationTest {
     void output_without_the_lease_is_caught() {
         assertCaught(Set.of("only one guest acts as the primary"), new Mutation() {
             @Override
-            public boolean mayRead(ReplicaState node, long nanos) {
+            public boolean mayRead(NodeState node, long nanos) {
                 return true;
             }
         });

@@ -193,11 +193,11 @@ record UnattendedPair(PairWorld world, PairRuntime runtime, PairScheduler schedu
             return;
         }
         Stream.of(world.a, world.b)
-                .filter(host -> Advice.of(host.up()).flatMap(Advice::order).isPresent())
+                .filter(host -> host.up().advice().flatMap(Advice::order).isPresent())
                 .max(Comparator.comparingLong((PairHost host) -> host.up().epoch())
                         .thenComparing(host -> host.up().state() != State.STALE))
                 .ifPresent(host -> {
-                    Advice advice = Advice.of(host.up()).orElseThrow();
+                    Advice advice = host.up().advice().orElseThrow();
                     if (force && advice.order().orElseThrow() instanceof Order.Failover failover) {
                         world.outside.forced = true;
                         advice = new Advice(advice.text(), Optional.of(new Order.Failover(failover.to(), true)), true);

@@ -1,0 +1,88 @@
+package dev.lockstep.colo.machine.core;
+
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.Timing;
+import java.util.Optional;
+
+/// Handles the failure of a node's own disk or state file.
+///
+/// A primary whose secondary is up to date hands its role over. A node with a failed disk is not a
+/// resync source and accepts no session, until a test of the disk succeeds. It claims the role only when its
+/// primary hands it over.
+///
+/// @hidden
+public final class LocalFailure {
+    /// The end of the warning of a primary that can no longer serve.
+    public static final String HANDING_OVER = "; handing the primary role to the secondary";
+
+    private LocalFailure() {}
+
+    /// Handles a failure or the outcome of a disk test, and returns whether the event was one.
+    /// It also starts the tests, at clock events.
+    public static boolean handle(Transition<?> t, Event event) {
+        if (event instanceof Event.Failed failed && failed.source() == Event.FailureSource.STATE_FILE) {
+            t.stateFileFailed(failed.reason());
+            return true;
+        }
+        if (event instanceof Event.DiskFailed failed) {
+            diskFailed(t, failed);
+            return true;
+        }
+        if (t.node.diskFailure.isEmpty()) {
+            return false;
+        }
+        PeerState.Attempt test = t.node.diskFailure.get().test();
+        if (event.ends(test.call())) {
+            if (event instanceof Event.Done) {
+                t.node.diskFailure = Optional.empty();
+            } else {
+                setTest(t, PeerState.Attempt.waiting(t.nanos));
+            }
+            return true;
+        }
+        // A commit after a failover tests the disk itself, and may reopen it.
+        boolean due = test.call() == 0 && t.nanos - test.triedNanos() >= Timing.RETRY_NANOS;
+        if (event instanceof Event.Clock && due && t.node.isIdle() && t.node.state != State.FAILING_OVER) {
+            setTest(t, PeerState.Attempt.inFlight(t.start(Action.TestDisk::new), t.nanos));
+        }
+        return false;
+    }
+
+    private static void setTest(Transition<?> t, PeerState.Attempt test) {
+        t.node.diskFailure = t.node.diskFailure.map(failure -> new NodeState.DiskFailure(failure.reason(), test));
+    }
+
+    private static void diskFailed(Transition<?> t, Event.DiskFailed failed) {
+        String first = t.node.diskFailure.map(NodeState.DiskFailure::reason).orElse(failed.reason());
+        t.node.diskFailure = Optional.of(new NodeState.DiskFailure(first, PeerState.Attempt.waiting(t.nanos)));
+        String reason = "the local disk has failed: " + failed.reason();
+        if (failed.flush()) {
+            LossMarking.writeBackFailed(t.node);
+        }
+        if (t.node.role == Role.SECONDARY) {
+            t.node.lostUnflushedWrites |= failed.flush();
+        } else {
+            t.primaryDiskFailed(reason);
+        }
+    }
+
+    /// Enters the state `failed`.
+    public static void fail(Transition<?> t, String reason) {
+
+        t.abort(reason);
+
+        t.peer.handover.ifPresent(handover -> t.reject(handover.requester(), reason));
+        t.peer.handover = Optional.empty();
+        t.node.error = Optional.of(reason);
+        t.degradeTo(State.FAILED, reason);
+        if (t.node.role == Role.PRIMARY) {
+            t.act(new Action.FailRemote(Optional.empty(), reason));
+        }
+
+        t.peer.session = Optional.empty();
+        t.peer.connected = false;
+    }
+}

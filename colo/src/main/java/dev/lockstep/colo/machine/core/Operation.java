@@ -1,0 +1,34 @@
+package dev.lockstep.colo.machine.core;
+
+/// The operation that a node has in progress. It waits for the event with its ticket; requests that
+/// arrive meanwhile are deferred.
+///
+/// @hidden
+public interface Operation {
+    /// Returns the ticket or call that the operation waits for; 0 if there is none.
+    long ticket();
+
+    /// Returns the party that waits for the outcome.
+    default Requester requester() {
+        return Requester.SELF;
+    }
+
+    /// Whether the operation ends the process of a primary.
+    default boolean stopsPrimary() {
+        return false;
+    }
+
+    /// Primary: becomes the secondary.
+    record Demoting(long ticket) implements Operation {}
+
+    /// No operation.
+    record Idle() implements Operation {
+        @Override
+        public long ticket() {
+            return 0;
+        }
+    }
+
+    /// Secondary: stops.
+    record Stopping(long ticket, Requester requester) implements Operation {}
+}

@@ -1,0 +1,101 @@
+package dev.lockstep.colo.machine.core;
+
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Settings;
+import java.util.Optional;
+
+/// What a node knows about one peer. It is part of a [NodeState], and changes only on the copy that a
+/// [Transition] owns.
+///
+/// @hidden
+public class PeerState implements Cloneable {
+    /// A request to the peer that is repeated until it is answered, beside any [Operation].
+    ///
+    /// @param call the number of the attempt in flight; 0 between attempts
+    /// @param triedNanos when the last attempt began or ended
+    /// @param refused whether the peer rejected the last attempt
+    public record Attempt(long call, long triedNanos, boolean refused) {
+        public static Attempt waiting(long nanos) {
+            return new Attempt(0, nanos, false);
+        }
+
+        public static Attempt inFlight(long call, long nanos) {
+            return new Attempt(call, nanos, false);
+        }
+
+        public static Attempt refusedAt(long nanos) {
+            return new Attempt(0, nanos, true);
+        }
+    }
+
+    /// A [Message.TakeOver] in flight, and the party that waits for its outcome.
+    public record Handover(long call, Requester requester) {}
+
+    /// The peer's name among the members; [Member#PEER] in a pair, and for a secondary's primary.
+    public String name = Member.PEER;
+
+    /// The session that the target is open for (secondary) or that writes go through (primary).
+    public Optional<Nonce> session = Optional.empty();
+
+    /// Whether the peer is in the session and was heard within the heartbeat time-out.
+    public boolean connected;
+
+    /// The last test of the connections from the secondary to the primary. It may belong to an earlier session.
+    public Optional<Event.ReturnPathTested> returnPath = Optional.empty();
+
+    /// Whether this process has ever heard the peer.
+    public boolean everHeard;
+
+    /// When the peer was last heard; before that, when the process started.
+    public long heardNanos;
+
+    /// Primary: when the latest heartbeat was sent that the secondary confirmed.
+    public long confirmedNanos;
+
+    /// Primary: the heartbeat time-out of the secondary; the largest value if it is unknown.
+    public long heartbeatTimeoutNanos = Long.MAX_VALUE;
+
+    /// Primary: whether the secondary's release records the volume's owner.
+    public boolean tracksOwner;
+
+    /// Primary: the ownership that the secondary of this session has confirmed.
+    public Optional<Ownership> replicatedOwner = Optional.empty();
+
+    /// Primary: the number of the [Message.SetOwner] in flight, or 0.
+    public long ownerCall;
+
+    /// Secondary: the question for the peer's record, during role negotiation.
+    public Attempt probe = Attempt.waiting(0);
+
+    public Optional<Handover> handover = Optional.empty();
+
+    /// Records a heartbeat or another message of the peer.
+    public void heard(long nanos) {
+        connected = true;
+        everHeard = true;
+        heardNanos = nanos;
+    }
+
+    /// Returns when the peer was last heard; empty if it never was.
+    public Optional<Long> lastHeard() {
+        return everHeard ? Optional.of(heardNanos) : Optional.empty();
+    }
+
+    /// Primary: whether the peer cannot have been promoted at a time, because it has confirmed a recent heartbeat.
+    public boolean grantsLease(long nanos, Settings settings) {
+        return session.isPresent()
+                && nanos - confirmedNanos < Math.min(settings.heartbeatTimeoutNanos(), heartbeatTimeoutNanos);
+    }
+
+    public PeerState copy() {
+        try {
+            return (PeerState) clone();
+        } catch (CloneNotSupportedException e) {
+            throw new AssertionError(e);
+        }
+    }
+}

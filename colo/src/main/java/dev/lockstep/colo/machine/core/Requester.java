@@ -1,0 +1,20 @@
+package dev.lockstep.colo.machine.core;
+
+import dev.lockstep.colo.machine.Event;
+
+/// The party that waits for the outcome of an operation.
+///
+/// @hidden
+public sealed interface Requester {
+    /// The node started the operation itself.
+    Requester SELF = new Self();
+
+    /// The node itself; the outcome is only logged.
+    record Self() implements Requester {}
+
+    /// An operator or a manager, by the number of the [Event.OperatorCommand].
+    record Operator(long request) implements Requester {}
+
+    /// The peer, by the number of the [Event.PeerRequest].
+    record Peer(long call) implements Requester {}
+}

@@ -1,0 +1,146 @@
+package dev.lockstep.colo.machine.core;
+
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.Standing;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.WriteLoss;
+import java.util.Optional;
+
+/// The session of a secondary with its primary, as far as both protocols treat it alike.
+///
+/// @hidden
+public final class SecondarySession {
+    /// The refusal of a request of another session.
+    public static final Refusal OVER = new Refusal(
+            Refusal.Code.SESSION_OVER, "the session is over: the secondary was restarted, joined again or promoted");
+
+    /// The refusal of a command that only the primary executes.
+    public static final String NOT_PRIMARY = "this node is the secondary; run the command on the primary";
+
+    private SecondarySession() {}
+
+    /// Prepares a node that starts as a secondary.
+    public static void start(Transition<?> t, boolean force) {
+        t.node.allowOverwrite = force;
+        t.node.restarted = t.node.record.map(DurableRecord::open).orElse(false);
+    }
+
+    /// Returns why the node accepts no session now, whichever primary asks.
+    public static Optional<Refusal> refusal(Transition<?> t, Message.Join join) {
+        return t.node.diskFailure
+                .map(it -> new Refusal(Refusal.Code.DISK_FAILED, "the secondary's disk has failed: " + it.reason()))
+                .or(() -> Optional.of(Refusal.of("the secondary has restarted since it sent its record"))
+                        .filter(_ -> !join.incarnation().equals(t.node.incarnation)));
+    }
+
+    /// Opens the target for a session whose record is durable, and answers the primary.
+    ///
+    /// @param saving whether before-images are saved
+    public static void open(Transition<?> t, Requester requester, Message.Join join, boolean saving) {
+        boolean full = join.sync() == SyncMode.FULL;
+        t.node.restarted = false;
+        t.node.lostUnflushedWrites = false;
+        t.node.unmarkedLoss = WriteLoss.NONE;
+        t.node.allowOverwrite = false;
+        t.node.error = Optional.empty();
+        t.peer.session = Optional.of(join.session());
+        t.heard();
+        t.act(new Action.OpenTarget(join.session(), saving));
+        t.act(new Action.OpenGuest());
+        t.become(full ? State.SYNCING : State.RUNNING, full ? "resync from the primary" : "connected");
+        t.accept(requester, new Message.Joined(join.session()));
+        t.idle();
+    }
+
+    /// Ends the session. The caller starts an [Action.Fence].
+    public static void end(Transition<?> t, String reason) {
+        withoutPrimary(t).ifPresent(next -> t.become(next, reason));
+        t.peer.connected = false;
+        t.peer.session = Optional.empty();
+    }
+
+    /// Handles a clock event, a heartbeat or the loss of the link, and returns why the primary is no longer connected
+    /// if
+    /// the event shows that. The session stays open.
+    public static Optional<String> watch(Transition<?> t, Event event) {
+        if (event instanceof Event.Heard(Nonce session) && t.peer.session.equals(Optional.of(session))) {
+            t.heard();
+            updateState(t, "the primary's heartbeat is back");
+        }
+        Optional<String> lost = switch (event) {
+            case Event.Clock _ when t.heartbeatExpires() -> Optional.of(t.silence("primary"));
+            case Event.LinkLost(Optional<Nonce> session, String reason)
+            when session.isEmpty() || session.equals(t.peer.session) -> Optional.of(reason);
+            default -> Optional.empty();
+        };
+        lost.ifPresent(reason -> {
+            withoutPrimary(t).ifPresent(next -> t.degradeTo(next, reason));
+            t.peer.connected = false;
+        });
+        return lost;
+    }
+
+    private static Optional<State> withoutPrimary(Transition<?> t) {
+        return switch (t.node.state) {
+            case RUNNING -> Optional.of(State.DEGRADED);
+            case SYNCING -> Optional.of(t.node.isReconciling() ? State.DEGRADED : State.INCONSISTENT);
+            case WAITING, DEGRADED, FAILING_OVER, STALE, INCONSISTENT, FAILED -> Optional.empty();
+        };
+    }
+
+    /// Enters the state that follows from the record and the connection of a session.
+    public static void updateState(Transition<?> t, String reason) {
+        boolean inconsistent = t.record().standing() == Standing.INCONSISTENT;
+        if (t.peer.connected) {
+            t.become(inconsistent || t.node.isReconciling() ? State.SYNCING : State.RUNNING, reason);
+        } else {
+            t.become(inconsistent ? State.INCONSISTENT : State.DEGRADED, reason);
+        }
+    }
+
+    /// Whether a request is for the next epoch of the current session. One for the current epoch is
+    /// answered again, and any other is rejected.
+    public static boolean isNext(Transition<?> t, Requester requester, Nonce session, Nonce generation, long epoch) {
+        if (!t.peer.session.equals(Optional.of(session))
+                || !t.record().identity().generation().equals(generation)) {
+            t.reject(requester, OVER);
+            return false;
+        }
+        long current = t.record().epoch();
+        if (epoch == current) {
+            t.accept(requester, new Message.Checkpointed(epoch));
+        } else if (epoch != current + 1) {
+            t.reject(requester, "the secondary is at epoch %d, which does not precede %d".formatted(current, epoch));
+        }
+        return epoch == current + 1;
+    }
+
+    /// Returns the answer to a [Message.Query].
+    public static Message.Known describe(
+            Transition<?> t, boolean upToDate, boolean wantsRole, Optional<Message.View> view) {
+        NodeState node = t.node;
+        Message.Details details = new Message.Details(
+                t.settings.mode(), t.settings.heartbeatTimeoutNanos(), node.owner, wantsRole, upToDate);
+        return new Message.Known(
+                node.record,
+                node.incarnation,
+                node.allowOverwrite,
+                node.knowsDisk(),
+                Optional.empty(),
+                Optional.of(details),
+                view);
+    }
+
+    /// Ends an operation whose long action has failed.
+    public static void abort(Transition<?> t, String reason, boolean accepting) {
+        boolean stopping = t.node.operation instanceof Operation.Stopping;
+        t.abort(accepting ? "the secondary cannot join: " + reason : reason);
+        t.act(stopping ? new Action.Exit(Optional.of(reason)) : new Action.OpenGuest());
+    }
+}

@@ -1,0 +1,209 @@
+package dev.lockstep.colo.machine.members;
+
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Diverged;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.Operation;
+import dev.lockstep.colo.machine.core.VolumeOwnership;
+import dev.lockstep.colo.machine.members.MemberPeer.Stage;
+import java.util.Optional;
+import java.util.Set;
+
+/// The primary's session with one member, from the first query until the disks are equal. The sessions of different
+/// members proceed independently of each other and of the node's [Operation].
+///
+/// A survivor is a member of the in-sync set that has not restarted. It has every acknowledged write, so it is required
+/// as soon as it is attached, and its resync only settles the writes that were in flight. Any other member is required
+/// after its resync.
+final class MemberSession {
+    private MemberSession() {}
+
+    /// Takes the steps that wait for no event.
+    static void proceed(MemberTransition t, MemberPeer member) {
+        if (member.stage == Stage.ABSENT && t.nanos - member.retryNanos >= 0) {
+            member.await(Stage.QUERYING, t.send(member.name, Message.Query.BEFORE_JOIN));
+        } else if (member.stage == Stage.FLUSHED && !VolumeOwnership.isPending(t, member)) {
+            Identity joined = member.join.orElseThrow().identity();
+            member.await(
+                    Stage.COMPLETING,
+                    t.send(
+                            member.name,
+                            new Message.Checkpoint(
+                                    member.session.orElseThrow(), joined.generation(), joined.epoch() + 1)));
+        }
+    }
+
+    /// Handles the outcome of the call or action that a session waits for.
+    static void advance(MemberTransition t, MemberPeer member, Event outcome) {
+        if (member.isEqual()
+                && outcome instanceof Event.Refused(long _, Refusal refusal)
+                && refusal.code() == Refusal.Code.OTHER) {
+            // A member that misses a sweep only keeps its marks.
+            equal(t, member);
+            return;
+        }
+        Optional<String> failure = outcome.failure();
+        if (failure.isPresent()) {
+            lose(t, member, failure.get());
+            return;
+        }
+        Message.Reply reply = outcome instanceof Event.Replied replied ? replied.reply() : new Message.Acknowledged();
+        switch (member.stage) {
+            case QUERYING -> join(t, member, (Message.Known) reply);
+            case JOINING -> attach(t, member, (Message.Joined) reply);
+            case ATTACHING -> attached(t, member);
+            case FLUSHING -> member.await(Stage.FLUSHED, 0);
+            case COMPLETING -> equal(t, member);
+            case EQUAL -> member.ticket = 0;
+            case ABSENT, COPYING, FLUSHED -> {}
+        }
+    }
+
+    private static void join(MemberTransition t, MemberPeer member, Message.Known known) {
+        Identity ours = t.record().identity();
+        boolean sameVolume = known.record()
+                .filter(it -> it.identity().pair().equals(ours.pair()))
+                .isPresent();
+        if (sameVolume) {
+            known.view().flatMap(it -> it.enrolment().membership()).ifPresent(it -> MembershipUpdates.learn(t, it));
+            if (t.node.role != Role.PRIMARY || member.stage != Stage.QUERYING) {
+                return;
+            }
+        }
+        if (known.details().filter(it -> it.mode().mode() == Mode.SYNC).isEmpty() || !t.hasRandom()) {
+            lose(t, member, "it does not run in sync mode");
+            return;
+        }
+        Message.Details details = known.details().orElseThrow();
+        if (sameVolume) {
+            t.node.owner = Ownership.newer(t.node.owner, details.owner());
+        }
+        boolean survivor =
+                sameVolume && details.upToDate() && t.membership().inSync().contains(member.name);
+        if (!survivor) {
+            member.droppableNanos = t.nanos;
+        }
+        long epoch = 1
+                + Math.max(
+                        ours.epoch(), known.record().map(DurableRecord::epoch).orElse(0L));
+        Message.Join join = new Message.Join(
+                t.random(),
+                known.incarnation(),
+                Optional.empty(),
+                survivor && member.equalAtSwitchover ? SyncMode.NONE : SyncMode.FULL,
+                member.force,
+                ours.at(epoch),
+                Optional.of(new Message.Admission(t.membership(), member.name, Sweep.last(t.node), survivor)));
+        member.join = Optional.of(join);
+        member.tracksOwner = true;
+        member.heartbeatTimeoutNanos = details.heartbeatTimeoutNanos();
+        member.confirmedNanos = t.nanos;
+        member.await(Stage.JOINING, t.send(member.name, join));
+    }
+
+    private static void attach(MemberTransition t, MemberPeer member, Message.Joined joined) {
+        Nonce session = member.join.orElseThrow().session();
+        member.session = Optional.of(session);
+        member.regions = joined.marks().map(Diverged::regions);
+        member.force = false;
+        member.error = Optional.empty();
+        member.heard(t.nanos);
+        member.await(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, member.name, session)));
+    }
+
+    private static void attached(MemberTransition t, MemberPeer member) {
+        Message.Join join = member.join.orElseThrow();
+        if (join.admission().orElseThrow().survivor()) {
+            if (!t.membership().inSync().contains(member.name)) {
+                lose(t, member, "it joined after the primary had continued without it");
+                return;
+            }
+            member.required = true;
+        }
+        member.equalAtSwitchover = false;
+        if (join.sync() == SyncMode.NONE) {
+            equal(t, member);
+        } else {
+            member.await(Stage.COPYING, 0);
+            t.act(new Action.StartCopy(join.session(), member.regions));
+        }
+        member.regions = Optional.empty();
+    }
+
+    /// Handles the end of a copy. The flush fails if the member has missed a write before it became required.
+    static void copied(MemberTransition t, MemberPeer member) {
+        if (member.stage == Stage.COPYING) {
+            member.required = true;
+            member.await(
+                    Stage.FLUSHING,
+                    t.start(ticket -> new Action.FlushMembers(ticket, Set.of(member.session.orElseThrow()))));
+        }
+    }
+
+    private static void equal(MemberTransition t, MemberPeer member) {
+        member.await(Stage.EQUAL, 0);
+        Sweep.expectMarks(t);
+    }
+
+    /// Ends a session, or the attempt at one, because of a fault.
+    static void lose(MemberTransition t, MemberPeer member, String reason) {
+        boolean established = member.session.isPresent();
+        if (established || member.error.isEmpty()) {
+            t.warn((established ? "lost the member %s: %s" : "cannot join the member %s: %s")
+                    .formatted(member.name, reason));
+        }
+        if (established) {
+            member.droppableNanos = t.nanos;
+        }
+        end(t, member, reason);
+        member.error = Optional.of(reason);
+        // A member that is being added is about to start, and one that has left the in-sync set may be away for long.
+        long pause =
+                t.membership().newcomers().contains(member.name) ? Timing.PROBE_NANOS : 2 * t.settings.heartbeatNanos();
+        member.retryNanos = t.nanos + Math.max(pause, established ? Timing.RETRY_NANOS : 0);
+    }
+
+    /// Ends a session, or the attempt at one.
+    static void end(MemberTransition t, MemberPeer member, String reason) {
+        if (member.session.isPresent()) {
+            t.act(new Action.FailRemote(member.session, reason));
+            member.equalAtSwitchover = false;
+        }
+        member.session = Optional.empty();
+        member.connected = false;
+        member.required = false;
+        member.ownerCall = 0;
+        member.replicatedOwner = Optional.empty();
+        member.await(Stage.ABSENT, 0);
+    }
+
+    /// Gives a member without a session the time to join before it is removed from the in-sync set.
+    static void expect(MemberTransition t, MemberPeer member) {
+        member.retryNanos = t.nanos;
+        member.droppableNanos = t.nanos + 2 * t.settings.heartbeatTimeoutNanos();
+    }
+
+    /// Takes over the session of a running pair's primary.
+    static void continueFromPair(MemberTransition t, MemberPeer member) {
+        member.session = t.peer.session;
+        member.heard(t.peer.heardNanos);
+        member.confirmedNanos = t.peer.confirmedNanos;
+        member.heartbeatTimeoutNanos = t.peer.heartbeatTimeoutNanos;
+        member.tracksOwner = true;
+        member.required = true;
+        member.await(Stage.EQUAL, 0);
+        t.peer.session = Optional.empty();
+        t.peer.connected = false;
+        Sweep.expectMarks(t);
+    }
+}

@@ -1,0 +1,222 @@
+package dev.lockstep.colo.machine.members;
+
+import dev.lockstep.colo.machine.Acknowledgement;
+import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.Enrolment;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.MemberStatus;
+import dev.lockstep.colo.machine.MemberStatus.Condition;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Settings;
+import dev.lockstep.colo.machine.StartDecision;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.StoredState;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.NodeState;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.stream.Collectors;
+
+/// The state of a member.
+///
+/// All fields hold immutable values, except [#members] and [#recording], which are copied with the state.
+///
+/// @hidden
+public final class MemberState extends NodeState {
+    /// The newest membership record that this node has seen.
+    Optional<Membership> membership;
+
+    /// The other members by name, in the order of the record.
+    public Map<String, MemberPeer> members = Map.of();
+
+    /// The exchange of the membership record with the arbiter and the state file.
+    public Recording recording;
+
+    /// Secondary: whether it has every acknowledged write, but may differ from its primary in others.
+    boolean reconciling;
+
+    /// Primary: how many sweeps are needed to clear the marks that it knows of.
+    int sweepsLeft;
+
+    /// For how long after the last clock event the node needs no clock event, unless another event starts something.
+    long clockSlackNanos;
+
+    /// Creates the state of a node that is about to start. Only the membership record makes it the primary.
+    public MemberState(StartDecision decision, Settings settings, StoredState stored, Nonce incarnation, long nanos) {
+        super(
+                settings,
+                incarnation,
+                Role.SECONDARY,
+                decision instanceof StartDecision.Follow follow ? follow.state() : State.WAITING,
+                stored,
+                nanos);
+        membership = stored.enrolment().flatMap(Enrolment::membership);
+        recording = new Recording(membership);
+    }
+
+    /// Creates the state of a pair's node that is about to adopt its first membership record.
+    public MemberState(NodeState pair) {
+        super(pair);
+        membership = Optional.empty();
+        recording = new Recording(membership);
+    }
+
+    @Override
+    public MemberState copy() {
+        MemberState copy = (MemberState) super.copy();
+        copy.recording = recording.copy();
+        copy.members = new LinkedHashMap<>(members);
+        copy.members.replaceAll((_, member) -> member.copy());
+        return copy;
+    }
+
+    @Override
+    public void stored(Event.Stored event) {
+        super.stored(event);
+        recording.stored(event.ticket());
+    }
+
+    @Override
+    public boolean hasMembers() {
+        return true;
+    }
+
+    @Override
+    public Mode mode() {
+        return Mode.SYNC;
+    }
+
+    @Override
+    public boolean forwardsClients() {
+        return true;
+    }
+
+    @Override
+    public Optional<Membership> membership() {
+        return membership;
+    }
+
+    @Override
+    public long heartbeatNanos(String member) {
+        MemberPeer other = members.get(member);
+        return other == null
+                ? Timing.TICK_NANOS
+                : Math.min(settings.heartbeatNanos(), Timing.heartbeatNanos(other.heartbeatTimeoutNanos));
+    }
+
+    @Override
+    public long nextClockNanos() {
+        return tickedNanos + clockSlackNanos;
+    }
+
+    @Override
+    public List<Member> memberList() {
+        return membership.map(Membership::members).orElse(settings.members().members());
+    }
+
+    @Override
+    public List<MemberStatus> members() {
+        return memberList().stream().map(this::status).toList();
+    }
+
+    private MemberStatus status(Member member) {
+        String name = member.name();
+        boolean promotable = membership.filter(it -> it.inSync().contains(name)).isPresent();
+        MemberPeer other = members.get(name);
+        if (other == null) {
+            boolean primary = role == Role.PRIMARY;
+            Condition own = primary || state == State.RUNNING
+                    ? Condition.IN_SYNC
+                    : peer.connected ? Condition.SYNCING : Condition.DISCONNECTED;
+            return new MemberStatus(
+                    member, primary, own, promotable, Optional.empty(), Optional.empty(), Optional.empty());
+        }
+        if (role == Role.PRIMARY) {
+            Condition seen = other.isEqual() && promotable
+                    ? Condition.IN_SYNC
+                    : other.session.isPresent() ? Condition.SYNCING : Condition.DISCONNECTED;
+            return new MemberStatus(member, false, seen, promotable, other.session, other.lastHeard(), other.error);
+        }
+        boolean primary = membership.filter(it -> it.primary().equals(name)).isPresent();
+        Condition seen = !primary ? Condition.UNKNOWN : peer.connected ? Condition.IN_SYNC : Condition.DISCONNECTED;
+        return new MemberStatus(
+                member,
+                primary,
+                seen,
+                promotable,
+                Optional.empty(),
+                primary ? peer.lastHeard() : Optional.empty(),
+                Optional.empty());
+    }
+
+    @Override
+    public Collection<MemberPeer> secondaries() {
+        return members.values();
+    }
+
+    @Override
+    protected Optional<Advice> remedy() {
+        return MemberAdvice.of(this);
+    }
+
+    @Override
+    protected Acknowledgement primaryRule() {
+        return InSyncSet.holdReason(this).isPresent()
+                ? Acknowledgement.HOLD
+                : new Acknowledgement(
+                        false,
+                        members.values().stream()
+                                .filter(it -> it.required)
+                                .map(it -> it.session.orElseThrow())
+                                .collect(Collectors.toSet()));
+    }
+
+    @Override
+    public Optional<String> holdReason() {
+        return role == Role.PRIMARY ? InSyncSet.holdReason(this) : Election.waitingFor(this);
+    }
+
+    @Override
+    public boolean isInSync(Nonce session) {
+        return members.values().stream().anyMatch(it -> it.isEqual() && it.session.equals(Optional.of(session)));
+    }
+
+    @Override
+    public boolean inSync() {
+        return diskFailure.isEmpty() && state == State.RUNNING;
+    }
+
+    @Override
+    public boolean hasSuccessor() {
+        return role == Role.PRIMARY && InSyncSet.hasOthers(this);
+    }
+
+    @Override
+    public boolean holdsWrites() {
+        return role == Role.PRIMARY
+                && state != State.FAILED
+                && acknowledgement().holds();
+    }
+
+    @Override
+    public boolean mayRead(long nanos) {
+        return role == Role.PRIMARY && state != State.FAILED && InSyncSet.grantsLease(this, nanos);
+    }
+
+    @Override
+    public boolean confirms(Nonce session) {
+        return super.confirms(session) && !(operation instanceof MemberOperation.Promoting);
+    }
+
+    @Override
+    protected boolean isReconciling() {
+        return reconciling;
+    }
+}

@@ -1,0 +1,67 @@
+package dev.lockstep.colo.machine.pair;
+
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Standing;
+import dev.lockstep.colo.machine.Timing;
+
+/// Keeps the acknowledged writes that a primary has lost in a crash, and that its secondary still has.
+///
+/// The primary keeps the role, and copies the blocks that its write-intent bitmap marks back from the secondary before
+/// it serves. If that would take long, or an arbiter decides on the roles anyway, it hands over to a secondary that can
+/// serve its clients.
+final class CrashRecovery {
+    /// About as much as a link carries in the time of a failover.
+    private static final long QUICK_COPY_BYTES = 256L << 20;
+
+    private CrashRecovery() {}
+
+    /// Whether the peer is the secondary of this node's last session, and has not stored that it is outdated.
+    static boolean isFollowedBy(PairTransition t, Message.Known peer) {
+        return peer.record()
+                .filter(theirs -> theirs.standing() == Standing.FOLLOWING)
+                .filter(theirs -> theirs.identity()
+                        .generation()
+                        .equals(t.record().identity().generation()))
+                .isPresent();
+    }
+
+    /// Whether this node asks its peer to take over.
+    static boolean handsOver(PairTransition t, Message.Known peer) {
+        // A standby guest would be lost in a new session, so that handover is repeated.
+        boolean givenUp = t.node.takeOverRefused && t.node.forwardsClients();
+        return mayLackWritesOf(t, peer)
+                && !givenUp
+                && !prefersToCopyBack(t, peer)
+                && peer.details().filter(Message.Details::wantsRole).isPresent();
+    }
+
+    private static boolean prefersToCopyBack(PairTransition t, Message.Known peer) {
+        return !t.settings.arbitrated()
+                && t.node.forwardsClients()
+                && t.node.markedBytesAtStart <= QUICK_COPY_BYTES
+                && copiesBack(t, peer)
+                && !hasGivenUpJoining(t, peer);
+    }
+
+    /// Whether this node copies blocks back from its peer in the next join.
+    static boolean copiesBack(PairTransition t, Message.Known peer) {
+        return mayLackWritesOf(t, peer)
+                && t.node.lastSynced.isPresent()
+                && peer.details().filter(Message.Details::upToDate).isPresent();
+    }
+
+    /// Whether joins have failed for so long that this node serves without the peer's writes. The peer rejects them
+    /// until it has noticed the crash.
+    static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
+        return t.node.resumeFailed
+                && t.silentNanos() > peer.details().orElseThrow().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
+    }
+
+    private static boolean mayLackWritesOf(PairTransition t, Message.Known peer) {
+        return t.sharesHistory()
+                && t.record().role() == Role.PRIMARY
+                && t.record().open()
+                && isFollowedBy(t, peer);
+    }
+}

@@ -1,0 +1,360 @@
+package dev.lockstep.colo.machine.pair;
+
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Claim;
+import dev.lockstep.colo.machine.DiskIdentity;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.JoinDecision;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.ModeChoice;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.RoleChange;
+import dev.lockstep.colo.machine.Standing;
+import dev.lockstep.colo.machine.StartDecision;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.StoredState;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.PeerState;
+import dev.lockstep.colo.machine.core.Requester;
+import dev.lockstep.colo.machine.pair.PairOperation.Joining.Plan;
+import dev.lockstep.colo.machine.pair.PairOperation.Joining.Purpose;
+import dev.lockstep.colo.machine.pair.PairOperation.Joining.Stage;
+import java.util.Optional;
+
+/// Begins a session, on the primary's side.
+///
+/// The secondary stores its record first and the primary after the secondary has accepted, so a rejected
+/// join changes neither. Unless the pair resumes, the session has a new generation. A join is a
+/// checkpoint: its epoch is higher than any that either node has had.
+final class Joining {
+    private Joining() {}
+
+    /// Begins a join that overwrites nothing that only the peer has.
+    static void begin(PairTransition t, Purpose purpose, Requester requester, SyncMode sync) {
+        begin(t, purpose, requester, sync, /* force= */ false);
+    }
+
+    static void begin(PairTransition t, Purpose purpose, Requester requester, SyncMode sync, boolean force) {
+        t.node.outdateNotice = Optional.empty();
+        Plan plan = new Plan(purpose, requester, sync, force, t.random());
+        t.node.operation = new PairOperation.Joining(
+                Stage.QUERYING,
+                t.send(Message.Query.BEFORE_JOIN),
+                plan,
+                Optional.empty(),
+                Optional.empty(),
+                /* copiesBack= */ false);
+    }
+
+    /// Advances a join, and returns whether the event belonged to it.
+    static boolean handle(PairTransition t, Event event) {
+        if (!(t.node.operation instanceof PairOperation.Joining operation) || !event.ends(operation.ticket())) {
+            return false;
+        }
+        switch (event) {
+            case Event.Replied(long _, Message.Known known)
+            when operation.stage() == Stage.QUERYING -> decide(t, operation, known);
+            case Event.Replied(long _, Message.Joined joined)
+            when operation.stage() == Stage.JOINING -> attach(t, operation, joined.session());
+            case Event.Replied replied ->
+                abandon(t, operation, "the secondary sent an unexpected reply: " + replied.reply());
+            case Event.Refused refused -> refused(t, operation, refused.refusal());
+            case Event.Unreachable unreachable -> unreachable(t, operation, unreachable.reason());
+            case Event.Failed failed -> abandon(t, operation, failed.reason());
+            default -> advance(t, operation);
+        }
+        return true;
+    }
+
+    private static void decide(PairTransition t, PairOperation.Joining operation, Message.Known known) {
+        Plan plan = operation.plan();
+        boolean force = plan.force() || known.allowOverwrite();
+        SyncMode sync = plan.sync();
+        JoinDecision decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
+        if (decision instanceof JoinDecision.Refuse && mayResyncAtStart(t, plan, known)) {
+            sync = SyncMode.FULL;
+            decision = JoinDecision.decide(t.node.record, known.record(), sync, force);
+        }
+        Optional<String> refusal = obstacle(t, plan.purpose(), sync, force, known, decision);
+        if (refusal.isPresent()) {
+            abandon(t, operation, refusal.get());
+            return;
+        }
+        learn(t, known);
+        Identity identity = plan.purpose() == Purpose.TAKEOVER
+                ? t.record().identity()
+                : nextIdentity(t, decision, plan.sync(), known);
+        Message.Join join = new Message.Join(plan.session(), known.incarnation(), t.node.record, sync, force, identity);
+        Optional<Nonce> lastSynced = t.node.lastSynced.filter(_ -> !plan.force() && differsOnlyInBitmap(t, known));
+        boolean copiesBack = (plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME)
+                && sync == SyncMode.FULL
+                && lastSynced.isPresent()
+                && CrashRecovery.copiesBack(t, known);
+        t.peer.confirmedNanos = t.nanos;
+        t.node.operation =
+                new PairOperation.Joining(Stage.JOINING, t.send(join), plan, Optional.of(join), lastSynced, copiesBack);
+    }
+
+    /// Whether a primary that reconnects automatically may also resynchronise after its own crash. A disk
+    /// that is new, or was restored to an older state, is copied only on an operator's order.
+    private static boolean mayResyncAtStart(PairTransition t, Plan plan, Message.Known known) {
+        return (plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESIZE)
+                && plan.sync() == SyncMode.UNSPECIFIED
+                && t.settings.rejoins()
+                && t.node.knowsDisk()
+                && t.node.record.isPresent()
+                && !StartDecision.isBehind(t.record(), known.record());
+    }
+
+    private static Optional<String> obstacle(
+            PairTransition t,
+            Purpose purpose,
+            SyncMode sync,
+            boolean force,
+            Message.Known known,
+            JoinDecision decision) {
+        Optional<ModeChoice> theirs = known.details().map(Message.Details::mode);
+        if (theirs.isPresent() && !t.settings.mode().isCompatibleWith(theirs.get())) {
+            return Optional.of("this node runs in %s mode and its peer in %s mode; give both the same --mode"
+                    .formatted(
+                            t.settings.mode().mode().label(),
+                            theirs.get().mode().label()));
+        }
+        if (t.node.diskFailure.isPresent()) {
+            return t.node.error();
+        }
+        if (purpose == Purpose.TAKEOVER) {
+            return hasJustLeft(t, known)
+                    ? Optional.empty()
+                    : Optional.of("the former primary has changed since the switchover");
+        }
+        if (!force && leavesAnotherClaim(t, sync, known.record())) {
+            return Optional.of("the arbiter may promote another disk in place of this one; pass --sync full with the"
+                    + " secondary that this disk had, or --force if there is no other");
+        }
+        if (!(decision instanceof JoinDecision.Refuse refuse)) {
+            return Optional.empty();
+        }
+        t.node.splitBrain = refuse.splitBrain();
+        boolean unknown = t.settings.rejoins() && t.node.record.isPresent() && !t.node.knowsDisk();
+        return Optional.of(unknown ? refuse.reason() + "; " + PairAdvice.UNKNOWN_DISK : refuse.reason());
+    }
+
+    /// Whether the peer is the primary that this node has just taken over from, unchanged.
+    private static boolean hasJustLeft(PairTransition t, Message.Known known) {
+        return known.sameDisk()
+                && known.record()
+                        .filter(it -> it.standing() == Standing.PAIRED
+                                && !it.open()
+                                && it.epoch() + 1 == t.record().epoch())
+                        .filter(it -> it.identity()
+                                .generation()
+                                .equals(t.record().identity().ancestors().getFirst()))
+                        .isPresent();
+    }
+
+    private static void learn(PairTransition t, Message.Known known) {
+        t.peer.tracksOwner = known.details().isPresent();
+        t.peer.heartbeatTimeoutNanos =
+                known.details().map(Message.Details::heartbeatTimeoutNanos).orElse(Timing.HEARTBEAT_TIMEOUT_NANOS);
+        t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
+        if (t.settings.mode().source() == ModeChoice.Source.PEER) {
+            t.node.mode = known.details()
+                    .map(Message.Details::mode)
+                    .orElse(t.settings.mode())
+                    .mode();
+        }
+    }
+
+    private static Identity nextIdentity(PairTransition t, JoinDecision decision, SyncMode sync, Message.Known known) {
+        // A resync that begins again keeps its epoch, so that failed joins do not make the primary seem behind.
+        long theirs = known.record()
+                .map(it -> it.epoch() - (sync == SyncMode.FULL && it.standing() == Standing.INCONSISTENT ? 1 : 0))
+                .orElse(0L);
+        Identity identity = decision instanceof JoinDecision.Resume ? t.record().identity() : t.branch(t.random());
+        return identity.at(1 + Math.max(t.node.epoch(), theirs));
+    }
+
+    /// Whether a third disk could still claim the history that this node would give up by joining. A peer
+    /// that is resynchronised gives up its own claim to that history, but no other disk does.
+    private static boolean leavesAnotherClaim(PairTransition t, SyncMode sync, Optional<DurableRecord> theirs) {
+        if (!t.settings.arbitrated() || t.node.record.isEmpty()) {
+            return false;
+        }
+        // After a switchover whose join failed, the generation is new and no other disk has it.
+        boolean isOwnPeer = theirs.map(DurableRecord::identity)
+                .filter(it ->
+                        it.contains(t.record().identity()) || t.node.lastSynced.equals(Optional.of(it.generation())))
+                .isPresent();
+        return sync == SyncMode.NONE || (t.sharesHistory() && !isOwnPeer);
+    }
+
+    /// Whether the disks differ only in what the write-intent bitmaps of the two nodes record.
+    private static boolean differsOnlyInBitmap(PairTransition t, Message.Known known) {
+        if (!known.sameDisk() || t.node.lastSynced.isEmpty() || known.record().isEmpty()) {
+            return false;
+        }
+        DurableRecord theirs = known.record().get();
+        return wasSecondary(t, t.node.lastSynced.get(), theirs)
+                || wasSecondary(t, t.node.lastSynced.get().inverted(), theirs)
+                || known.diverged()
+                        .filter(it -> wasPrimary(t, it.lastSynced(), theirs))
+                        .isPresent();
+    }
+
+    /// Whether the peer is the secondary that was last in sync, an unfinished resync of it, or a former
+    /// primary that stopped cleanly. A host that was restored to an older state has a lower epoch.
+    private static boolean wasSecondary(PairTransition t, Nonce lastSynced, DurableRecord theirs) {
+        boolean left = theirs.standing() == Standing.PAIRED && !theirs.open();
+        // The outdated peer of a promoted node is its former primary, which has writes of its own.
+        boolean demoted = theirs.standing() == Standing.STALE
+                && theirs.open()
+                && t.record().standing() == Standing.PROMOTED;
+        return ((theirs.role() == Role.SECONDARY && !demoted) || left)
+                && t.record()
+                        .identity()
+                        .containsSince(lastSynced, theirs.identity().generation())
+                && theirs.epoch() >= t.record().epoch();
+    }
+
+    /// Whether the peer is the primary that this node replicated until it was promoted.
+    private static boolean wasPrimary(PairTransition t, Nonce theirLastSynced, DurableRecord theirs) {
+        return (theirs.role() == Role.PRIMARY || theirs.standing() == Standing.STALE)
+                && theirs.identity().containsSince(theirLastSynced, t.node.lastSynced.orElseThrow())
+                && t.record().epoch() >= theirs.epoch()
+                && (theirs.role() == Role.PRIMARY || t.record().epoch() <= theirs.epoch() + 1);
+    }
+
+    private static void attach(PairTransition t, PairOperation.Joining operation, Nonce session) {
+        if (t.node.role == Role.SECONDARY) {
+            t.changeRole(Role.PRIMARY, RoleChange.START, "this node was the primary when the pair was stopped");
+            t.act(new Action.DropBuffers());
+            t.act(new Action.ShutGuest());
+        }
+        t.peer.session = Optional.of(session);
+        t.node.lastSynced = operation.lastSynced();
+        t.node.splitBrain = false;
+        t.node.diskIdentity = DiskIdentity.SAME;
+        t.node.error = Optional.empty();
+        t.heard();
+        t.node.operation =
+                operation.at(Stage.ATTACHING, t.start(ticket -> new Action.Attach(ticket, Member.PEER, session)));
+    }
+
+    private static void advance(PairTransition t, PairOperation.Joining operation) {
+        boolean full = operation.join().orElseThrow().sync() == SyncMode.FULL;
+        switch (operation.stage()) {
+            case ATTACHING, COPYING_BACK -> {
+                if (operation.stage() == Stage.ATTACHING && operation.copiesBack()) {
+                    t.node.operation = operation.at(Stage.COPYING_BACK, t.start(Action.CopyBack::new));
+                    return;
+                }
+                long ticket = full
+                        ? storeResync(t, record(t, operation, Standing.ALONE))
+                        : t.storeInSync(record(t, operation, Standing.PAIRED));
+                t.node.operation = operation.at(Stage.STORING, ticket);
+            }
+            case STORING -> {
+                if (full && t.node.diskFailure.isPresent()) {
+                    abandon(t, operation, t.node.error().orElseThrow());
+                    return;
+                }
+                boolean partial = operation.lastSynced().isPresent();
+                t.become(
+                        full ? State.SYNCING : State.RUNNING,
+                        !full ? "connected" : partial ? "partial resync" : "full resync");
+                t.act(new Action.OpenGuest());
+                if (full) {
+                    t.act(new Action.StartCopy(t.peer.session.orElseThrow(), Optional.empty()));
+                }
+                t.idle();
+                t.accept(operation.requester());
+                if (operation.plan().purpose() == Purpose.START) {
+                    t.act(new Action.Ready());
+                }
+            }
+            case DOUBTING -> abandon(t, operation, t.node.error.orElseThrow());
+            case QUERYING, JOINING -> {}
+        }
+    }
+
+    /// Stores that a resync begins. From here on the bitmap refers to this peer, so an interrupted resync resumes.
+    private static long storeResync(PairTransition t, DurableRecord record) {
+        if (t.node.lastSynced.isEmpty()) {
+            t.act(new Action.InvalidatePeer());
+        }
+        t.node.lastSynced = Optional.of(record.identity().generation().inverted());
+        return t.store(record);
+    }
+
+    private static DurableRecord record(PairTransition t, PairOperation.Joining operation, Standing standing) {
+        return new DurableRecord(
+                standing, operation.join().orElseThrow().identity(), true, t.settings.volatileBuffers());
+    }
+
+    private static void refused(PairTransition t, PairOperation.Joining operation, Refusal refusal) {
+        if (operation.plan().purpose() != Purpose.RESYNC || !PrimarySide.yieldsTo(t, refusal)) {
+            abandon(t, operation, refusal.reason());
+        }
+    }
+
+    private static void unreachable(PairTransition t, PairOperation.Joining operation, String reason) {
+        Plan plan = operation.plan();
+        boolean starting = plan.purpose() == Purpose.START;
+        if (starting
+                && operation.stage() == Stage.QUERYING
+                && plan.sync() == SyncMode.UNSPECIFIED
+                && mayServeAlone(t, plan.force())) {
+            t.act(new Action.Ready());
+            PrimarySide.goAlone(
+                    t, "serving alone: " + reason, plan.force() ? Claim.Terms.IN_ANY_CASE : Claim.Terms.UNLESS_TAKEN);
+        } else if (starting && operation.stage() == Stage.JOINING && plan.sync() == SyncMode.NONE) {
+            // The secondary may hold the new history by now, and would seem newer to a primary without a record of it.
+            t.node.error = Optional.of(reason);
+            t.node.lastSynced = operation.lastSynced();
+            t.node.operation = operation.at(Stage.DOUBTING, t.store(record(t, operation, Standing.PAIRED)));
+        } else {
+            abandon(t, operation, reason);
+        }
+    }
+
+    private static boolean mayServeAlone(PairTransition t, boolean force) {
+        StoredState stored = new StoredState(t.node.record, t.node.diskIdentity, t.node.lastSynced);
+        return StartDecision.decide(stored, Optional.of(Role.PRIMARY), force) instanceof StartDecision.Join join
+                && join.alone();
+    }
+
+    /// Ends a join that has failed.
+    static void abandon(PairTransition t, PairOperation.Joining operation, String reason) {
+        boolean accepted = t.peer.session.isPresent();
+        if (accepted) {
+            PrimarySide.dropRemote(t, reason);
+        }
+        t.abort(reason);
+        switch (operation.plan().purpose()) {
+            case START -> t.act(new Action.Exit(Optional.of(reason)));
+            case RESYNC -> {
+                if (operation.requester().equals(Requester.SELF)) {
+                    t.report(reason);
+                }
+                if ((t.record().standing() == Standing.ALONE || t.settings.rejoins()) && !accepted) {
+                    t.node.outdateNotice = Optional.of(PeerState.Attempt.waiting(t.nanos));
+                }
+            }
+            case RESUME, TAKEOVER, RESIZE -> {
+                t.node.resumeFailed = true;
+                if (t.node.role == Role.PRIMARY) {
+                    t.node.error = Optional.of(reason);
+                    PrimarySide.continueOrHold(t, reason);
+                }
+            }
+        }
+    }
+}

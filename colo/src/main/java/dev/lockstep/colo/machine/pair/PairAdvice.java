@@ -1,0 +1,137 @@
+package dev.lockstep.colo.machine.pair;
+
+import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.DiskIdentity;
+import dev.lockstep.colo.machine.DiskState;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.core.PeerState;
+import dev.lockstep.colo.machine.core.ReturnPath;
+import java.util.Locale;
+import java.util.Optional;
+
+/// Chooses the [Advice] for the node of a pair.
+final class PairAdvice {
+    /// Why a node that reconnects automatically does not resynchronise its peer.
+    static final String UNKNOWN_DISK =
+            "this disk is not copied automatically, because it may not be the one that the state"
+                    + " file describes: it was replaced or restored, or is a device without a serial number";
+
+    private PairAdvice() {}
+
+    static Optional<Advice> of(PairState node) {
+        if (node.splitBrain) {
+            return splitBrain(node);
+        }
+        if (node.diskFailure.isPresent()) {
+            return node.role == Role.PRIMARY
+                            && node.record.filter(DurableRecord::isShared).isPresent()
+                    ? Advice.plain(
+                            "repair the disk; or stop this node and run `lockstep colo failover --to latest` on the secondary, which has every acknowledged write")
+                    : Advice.forFailedDisk(node.role);
+        }
+        return (node.role == Role.PRIMARY ? ofPrimary(node) : ofSecondary(node))
+                .or(() -> ReturnPath.fault(node).flatMap(_ -> Advice.plain(ReturnPath.REMEDY)));
+    }
+
+    private static Optional<Advice> splitBrain(PairState node) {
+        return Optional.of(new Advice(
+                "choose the disk to keep; the writes that only the other disk has will be lost. Then "
+                        + node.policy().remedies(node).splitBrain(),
+                Optional.empty(),
+                true));
+    }
+
+    private static Optional<Advice> ofPrimary(PairState node) {
+        if (node.state == State.RUNNING
+                && node.peerBuffers.filter(BufferUse::filling).isPresent()
+                && node.mode != Mode.SYNC) {
+            return Optional.of(new Advice(
+                    "`lockstep colo checkpoint` empties the secondary's buffers",
+                    Optional.of(new Order.Checkpoint()),
+                    false));
+        }
+        if (node.state != State.DEGRADED) {
+            return Optional.empty();
+        }
+        if (node.holdsWrites()) {
+            String waiting = node.settings.rejoins()
+                    ? "writes continue when the peer" + (node.settings.waitsForPeer() ? "" : " or the arbiter")
+                            + " is back"
+                    : "run `lockstep colo resync` to reconnect the secondary";
+            return Optional.of(new Advice(
+                    waiting
+                            + ". If the peer is switched off, `lockstep ctl x-colo-lost-heartbeat` continues without it;"
+                            + " writes that the peer has acknowledged as a primary are then lost",
+                    Optional.of(new Order.GoAlone()),
+                    true));
+        }
+        String resync = "run `lockstep colo resync` to reconnect the secondary";
+        boolean refused = node.outdateNotice.filter(PeerState.Attempt::refused).isPresent();
+        if (node.settings.rejoins() ? node.knowsDisk() : refused) {
+            return Optional.empty();
+        }
+        return Optional.of(new Advice(
+                node.settings.rejoins() ? UNKNOWN_DISK + "; " + resync : resync,
+                Optional.of(new Order.Resync(false)),
+                false));
+    }
+
+    private static Optional<Advice> ofSecondary(PairState node) {
+        if (node.isConnected()) {
+            return Optional.empty();
+        }
+        RolePolicy.Remedies remedies = node.policy().remedies(node);
+        if (node.record.isEmpty()) {
+            return Advice.plain(remedies.newPair());
+        }
+        if (node.record.get().role() == Role.PRIMARY && !node.policy().reclaimsRole()) {
+            return Advice.plain(remedies.absentPrimary());
+        }
+        return Optional.of(failover(
+                node,
+                node.diskIdentity == DiskIdentity.CHANGED
+                        ? "this disk was replaced or modified; " + remedies.changedDisk()
+                        : remedies.absentPrimary()));
+    }
+
+    /// Returns the advice on promoting a secondary whose primary does not return.
+    private static Advice failover(PairState node, String waiting) {
+        FailoverTo to = node.automaticTarget();
+        if (node.diskState() == DiskState.INCONSISTENT
+                || Promotion.dataObstacle(node, to).isPresent()) {
+            // A checkpoint is consistent, whereas the disk itself may not be.
+            boolean safer = node.diskState() == DiskState.INCONSISTENT
+                    || Promotion.dataObstacle(node, FailoverTo.CHECKPOINT).isEmpty();
+            to = node.hasCheckpoint() && (safer || to == FailoverTo.CHECKPOINT)
+                    ? FailoverTo.CHECKPOINT
+                    : FailoverTo.LATEST;
+        }
+        if (node.diskState() == DiskState.INCONSISTENT
+                && to == FailoverTo.LATEST
+                && node.diskIdentity != DiskIdentity.CHANGED) {
+            return new Advice(waiting, Optional.empty(), false);
+        }
+        boolean force = Promotion.dataObstacle(node, to).isPresent();
+        String loss;
+        if (force) {
+            loss = "the writes that only the peer has are lost";
+        } else if (to == FailoverTo.CHECKPOINT) {
+            loss = "the primary's writes since the checkpoint are lost";
+        } else {
+            loss = node.settings.arbitrated() ? "" : "any writes that the peer acknowledged without this node are lost";
+        }
+        String command = "`lockstep colo failover --to %s%s`"
+                .formatted(to.name().toLowerCase(Locale.ROOT), force ? " --force" : "");
+        return new Advice(
+                "%s. If the peer is permanently gone, %s promotes this node%s"
+                        .formatted(waiting, command, loss.isEmpty() ? "" : "; " + loss),
+                Optional.of(new Order.Failover(to, force)),
+                !loss.isEmpty());
+    }
+}

@@ -1,0 +1,258 @@
+package dev.lockstep.colo.machine.pair;
+
+import dev.lockstep.colo.machine.Acknowledgement;
+import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.BufferUse;
+import dev.lockstep.colo.machine.DiskIdentity;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.ModeChoice;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Settings;
+import dev.lockstep.colo.machine.Standby;
+import dev.lockstep.colo.machine.StartDecision;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.StoredState;
+import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.core.PeerState;
+import dev.lockstep.colo.machine.core.Requester;
+import java.util.Collection;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+
+/// The state of a pair's node.
+///
+/// @hidden
+public final class PairState extends NodeState {
+    Mode mode;
+
+    /// The size of the regions that the write-intent bitmap marked when the process started.
+    final long markedBytesAtStart;
+
+    /// Secondary: whether the buffers show the disk as it was before the resync that made it inconsistent.
+    boolean hasPreSyncSnapshot;
+
+    /// Secondary: whether a client of its export has written since the checkpoint.
+    public boolean guestWrote;
+
+    /// Secondary: whether a guest has run on the active disk since the session began.
+    boolean hadGuest;
+
+    /// Secondary: whether guests are refused until a manager takes a checkpoint, because the ones that
+    /// would reconnect remember another disk.
+    boolean guestsBlocked;
+
+    Standby standby = Standby.NONE;
+
+    /// Secondary: the [Order.Supervise#COMMIT_MEMORY] that waits for the primary's request.
+    Optional<Requester> memoryRequest = Optional.empty();
+
+    /// Primary: how full the secondary's buffers were at its last heartbeat.
+    Optional<BufferUse> peerBuffers = Optional.empty();
+
+    /// Primary: the pending notice to a lost peer that it is outdated.
+    public Optional<PeerState.Attempt> outdateNotice = Optional.empty();
+
+    /// Secondary: whether resuming with the peer failed, so that the next attempt resynchronises.
+    boolean resumeFailed;
+
+    /// Secondary: whether the peer has rejected a handover since the last role change.
+    boolean takeOverRefused;
+
+    /// Whether both disks are known to have writes that the other lacks.
+    boolean splitBrain;
+
+    public PairState(Settings settings, Nonce incarnation, Role role, State state, StoredState stored, long nanos) {
+        super(settings, incarnation, role, state, stored, nanos);
+        mode = settings.mode().mode();
+        markedBytesAtStart = stored.markedBytes();
+    }
+
+    /// Returns the state of a node that is about to start.
+    ///
+    /// @param decision the outcome of [StartDecision#decide], which is not a refusal
+    public static PairState starting(
+            StartDecision decision, Settings settings, StoredState stored, Nonce incarnation, long nanos) {
+        Role role = decision instanceof StartDecision.Follow ? Role.SECONDARY : Role.PRIMARY;
+        State state = switch (decision) {
+            case StartDecision.Follow follow -> follow.state();
+            case StartDecision.ServeOn serveOn -> serveOn.state();
+            case StartDecision.Join _ -> State.WAITING;
+            case StartDecision.Refuse refuse -> throw new IllegalArgumentException(refuse.reason());
+        };
+        return new PairState(settings, incarnation, role, state, stored, nanos);
+    }
+
+    @Override
+    public PairState copy() {
+        return (PairState) super.copy();
+    }
+
+    RolePolicy policy() {
+        return RolePolicy.of(settings);
+    }
+
+    @Override
+    public boolean hasMembers() {
+        return false;
+    }
+
+    @Override
+    public Collection<PeerState> secondaries() {
+        return List.of(peer);
+    }
+
+    @Override
+    protected Optional<Advice> remedy() {
+        return PairAdvice.of(this);
+    }
+
+    /// Between the loss of a peer and the record that marks it as outdated, nothing is acknowledged that the peer
+    /// lacks.
+    @Override
+    protected Acknowledgement primaryRule() {
+        Acknowledgement both =
+                peer.session.map(it -> new Acknowledgement(false, Set.of(it))).orElse(Acknowledgement.HOLD);
+        return switch (durable.orElseThrow().standing()) {
+            case ALONE ->
+                !settings.waitsForPeer()
+                        ? Acknowledgement.LOCAL_ONLY
+                        : state == State.SYNCING ? both : Acknowledgement.HOLD;
+            case FAILING_OVER, PROMOTED -> Acknowledgement.LOCAL_ONLY;
+            case PAIRED, CHECKPOINTING -> state == State.RUNNING ? both : Acknowledgement.HOLD;
+            case FOLLOWING, STALE, INCONSISTENT -> Acknowledgement.HOLD;
+        };
+    }
+
+    @Override
+    public boolean isInSync(Nonce session) {
+        return state == State.RUNNING && peer.session.equals(Optional.of(session));
+    }
+
+    @Override
+    public boolean hasSuccessor() {
+        return role == Role.PRIMARY && state == State.RUNNING && policy().handsOver(settings);
+    }
+
+    @Override
+    public boolean holdsWrites() {
+        return role == Role.PRIMARY
+                && state == State.DEGRADED
+                && acknowledgement().holds();
+    }
+
+    @Override
+    public boolean confirms(Nonce session) {
+        return super.confirms(session) && !(operation instanceof PairOperation.Promoting);
+    }
+
+    @Override
+    public Mode mode() {
+        return mode;
+    }
+
+    @Override
+    public Optional<BufferUse> peerBuffers() {
+        return peerBuffers;
+    }
+
+    @Override
+    public Standby standby() {
+        return standby;
+    }
+
+    @Override
+    public boolean isSplitBrain() {
+        return splitBrain;
+    }
+
+    @Override
+    public boolean inSync() {
+        return diskFailure.isEmpty()
+                && switch (state) {
+                    case RUNNING -> true;
+                    case WAITING -> record.isPresent() && !record.get().open();
+                    case SYNCING, DEGRADED, FAILING_OVER, STALE, INCONSISTENT, FAILED -> false;
+                };
+    }
+
+    @Override
+    public boolean mayRead(long nanos) {
+        if (role != Role.PRIMARY || state == State.FAILED) {
+            return false;
+        }
+
+        if (!settings.arbitrated()
+                || !(record.filter(DurableRecord::isShared).isPresent()
+                        || durable.filter(DurableRecord::isShared).isPresent())) {
+            return true;
+        }
+        return peer.grantsLease(nanos, settings);
+    }
+
+    @Override
+    public boolean keepsLease() {
+        return role == Role.PRIMARY
+                && record.isPresent()
+                && state != State.FAILED
+                && diskFailure.isEmpty()
+                && (state != State.WAITING || peer.everHeard);
+    }
+
+    @Override
+    public boolean hasCheckpoint() {
+        if (durable.isEmpty()
+                || diskIdentity == DiskIdentity.CHANGED
+                || (restarted && durable.get().volatileBuffers())) {
+            return false;
+        }
+        return switch (durable.get().standing()) {
+            case FOLLOWING, STALE -> mode != Mode.SYNC;
+            case INCONSISTENT -> hasPreSyncSnapshot;
+            case PAIRED, CHECKPOINTING, ALONE, PROMOTED, FAILING_OVER -> false;
+        };
+    }
+
+    @Override
+    public boolean forwardsClients() {
+        return policy().forwardsClients(this);
+    }
+
+    @Override
+    public boolean runsGuestsAhead() {
+        return policy().runsGuestsAhead(this);
+    }
+
+    @Override
+    public Optional<String> clientRefusal() {
+        if (role == Role.PRIMARY || forwardsClients()) {
+            return Optional.empty();
+        }
+        if (settings.supervised()) {
+            return StandbyGuest.isAlive(this)
+                    ? Optional.empty()
+                    : Optional.of("this node is the secondary, and has no standby guest");
+        }
+        if (guestsBlocked && runsGuestsAhead()) {
+            return Optional.of(
+                    "this node is the secondary, and its disk has changed since its last clients were disconnected;"
+                            + " connect to the primary, or take a checkpoint to admit a secondary guest");
+        }
+        return policy().admitsGuest(this)
+                ? Optional.empty()
+                : Optional.of("this node is the secondary; connect to the primary");
+    }
+
+    @Override
+    public FailoverTo automaticTarget() {
+        if (settings.supervised()) {
+            return standby == Standby.READY ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
+        }
+        boolean managed = mode == Mode.COLO && settings.mode().source() == ModeChoice.Source.EXPLICIT;
+        return managed || guestWrote || (mode == Mode.COLO && hadGuest) ? FailoverTo.CHECKPOINT : FailoverTo.LATEST;
+    }
+}

@@ -1,0 +1,186 @@
+package dev.lockstep.colo.machine.pair;
+
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.DiskIdentity;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.JoinDecision;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Ownership;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.RoleChange;
+import dev.lockstep.colo.machine.Standby;
+import dev.lockstep.colo.machine.Standing;
+import dev.lockstep.colo.machine.StartDecision;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.PeerState;
+import dev.lockstep.colo.machine.core.Requester;
+
+/// Decides the roles of two nodes that choose them automatically, from what both have stored.
+///
+/// Such a node starts as a secondary unless it last served alone. If it was the primary, it takes the role
+/// again once its peer has agreed, or the arbiter has. The peer agrees by accepting a session or by storing
+/// that it is outdated; after either it cannot be promoted from the old history.
+final class RoleNegotiation {
+    private RoleNegotiation() {}
+
+    /// Handles the replies of role negotiation and the first promotion of a pair, and returns whether the event was
+    /// one.
+    static boolean handle(PairTransition t, Event event) {
+        if (event instanceof Event.OperatorCommand(long request, Order.Failover order)
+                && !order.force()
+                && t.node.record.isEmpty()
+                && t.node.isIdle()) {
+            beginFirstPromotion(t, new Requester.Operator(request));
+            return true;
+        }
+        if (event.ends(t.peer.probe.call())) {
+            t.peer.probe = PeerState.Attempt.waiting(t.nanos);
+            if (isUndecided(t)) {
+                probed(t, event);
+            }
+            return true;
+        }
+        if (!(t.node.operation instanceof PairOperation.Negotiating operation) || !event.ends(operation.ticket())) {
+            return false;
+        }
+        t.idle();
+        switch (operation.stage()) {
+            case CONFIRMING -> confirmed(t, event);
+            case OUTDATING -> {
+                if (event instanceof Event.Replied && t.node.diskFailure.isEmpty()) {
+                    Promotion.resumeRole(t);
+                }
+            }
+            case FOUNDING -> found(t, operation.requester(), event);
+        }
+        return true;
+    }
+
+    /// Whether a secondary without a session may have to take the primary role or to hand it over.
+    private static boolean isUndecided(PairTransition t) {
+        return t.node.role == Role.SECONDARY
+                && t.node.isIdle()
+                && t.peer.session.isEmpty()
+                && t.peer.handover.isEmpty()
+                && t.node.standby == Standby.NONE
+                && t.node.record
+                        .filter(it -> it.role() == Role.PRIMARY || it.standing() == Standing.STALE)
+                        .isPresent();
+    }
+
+    /// Asks for the peer's record, if that is due.
+    static void probe(PairTransition t) {
+        if (isUndecided(t) && t.peer.probe.call() == 0 && t.nanos - t.peer.probe.triedNanos() >= Timing.PROBE_NANOS) {
+            t.peer.probe = PeerState.Attempt.inFlight(t.send(Message.Query.RECORD_ONLY), t.nanos);
+        }
+    }
+
+    private static void probed(PairTransition t, Event outcome) {
+        if (outcome instanceof Event.Replied(long _, Message.Known known)) {
+            decide(t, known);
+        } else if (outcome instanceof Event.Refused(long _, Refusal refusal) && refusal.code() == Refusal.Code.OTHER) {
+            t.report(refusal.reason());
+        } else if (outcome instanceof Event.Unreachable
+                && t.settings.arbitrated()
+                && t.record().role() == Role.PRIMARY
+                && t.silentNanos() > Timing.REJOIN_NANOS) {
+            Promotion.claimRole(t);
+        }
+    }
+
+    private static void decide(PairTransition t, Message.Known known) {
+        DurableRecord ours = t.record();
+        t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
+        boolean unfit = ours.standing() == Standing.STALE || t.node.diskFailure.isPresent();
+        if ((unfit && CrashRecovery.isFollowedBy(t, known)) || CrashRecovery.handsOver(t, known)) {
+            PairDemotion.requestTakeOver(t, Requester.SELF, Message.TakeOver.from(ours));
+            return;
+        }
+        if (unfit || (t.node.diskIdentity == DiskIdentity.CHANGED && !t.node.allowOverwrite)) {
+            return;
+        }
+        if (StartDecision.isBehind(ours, known.record())) {
+            t.report("this disk is at an older checkpoint than the peer's, so it does not become the primary again;"
+                    + " run `lockstep colo failover` on the peer");
+        } else if (StartDecision.isPrimaryAgain(ours, known.record())) {
+            resume(t, known);
+        }
+    }
+
+    private static void resume(PairTransition t, Message.Known known) {
+        DurableRecord theirs = known.record().orElseThrow();
+        // A peer that is one epoch ahead would be two ahead if this node crashed during the join.
+        if (JoinDecision.resumes(t.record(), theirs)
+                && theirs.epoch() <= t.record().epoch()
+                && !t.node.resumeFailed) {
+            Joining.begin(t, PairOperation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED);
+        } else if (CrashRecovery.copiesBack(t, known) && !CrashRecovery.hasGivenUpJoining(t, known)) {
+            Joining.begin(t, PairOperation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.FULL);
+        } else if (theirs.standing() == Standing.INCONSISTENT && !mayCompleteResync(t.record(), theirs)) {
+            Promotion.resumeRole(t);
+        } else {
+            long call = t.send(new Message.PeerStale(t.branch(t.random())));
+            t.node.operation =
+                    new PairOperation.Negotiating(PairOperation.Negotiating.Stage.OUTDATING, call, Requester.SELF);
+        }
+    }
+
+    /// Whether the request that ends the peer's resync may still be on its way, and would make the peer eligible for
+    /// promotion.
+    private static boolean mayCompleteResync(DurableRecord ours, DurableRecord theirs) {
+        return ours.standing() == Standing.CHECKPOINTING
+                && ours.identity().generation().equals(theirs.identity().generation());
+    }
+
+    /// Holds the guest of a node that last served alone until it has tried to reach its peer. Its monitor
+    /// listens already, so two nodes that start together find each other.
+    static void confirmSolePrimary(PairTransition t) {
+        t.act(new Action.ShutGuest());
+        long call = t.send(new Message.PeerStale(t.record().identity()));
+        t.node.operation =
+                new PairOperation.Negotiating(PairOperation.Negotiating.Stage.CONFIRMING, call, Requester.SELF);
+    }
+
+    private static void confirmed(PairTransition t, Event outcome) {
+        if (outcome instanceof Event.Refused(long _, Refusal refusal) && refusal.isFromPrimary()) {
+            PairDemotion.yieldInSplitBrain(
+                    t, "split brain: this disk was written alone, and the peer serves its own disk as the primary");
+            return;
+        }
+        t.act(new Action.RoleChanged(Role.PRIMARY, RoleChange.START, "this node served alone before it was stopped"));
+        t.ready();
+        if (!(outcome instanceof Event.Replied)) {
+            PrimarySide.seekPeer(t);
+        }
+    }
+
+    /// Begins the first promotion of a disk that was never in a pair.
+    private static void beginFirstPromotion(PairTransition t, Requester requester) {
+        long call = t.send(Message.Query.RECORD_ONLY);
+        t.node.operation = new PairOperation.Negotiating(PairOperation.Negotiating.Stage.FOUNDING, call, requester);
+    }
+
+    /// Whether the node has asked its peer for consent to the pair's first promotion.
+    static boolean isNewPair(PairState node) {
+        return node.operation instanceof PairOperation.Negotiating operation
+                && operation.stage() == PairOperation.Negotiating.Stage.FOUNDING;
+    }
+
+    private static void found(PairTransition t, Requester requester, Event outcome) {
+        if (outcome instanceof Event.Replied(long _, Message.Known known)
+                && known.record().isEmpty()) {
+            Promotion.promoteFirst(t, requester);
+        } else {
+            t.reject(
+                    requester,
+                    "this disk was never in a pair, and the peer is not known to be new as well (%s)"
+                                    .formatted(outcome.failure().orElse("its disk belongs to a pair"))
+                            + Advice.FORCE_HINT);
+        }
+    }
+}

@@ -1,0 +1,286 @@
+package dev.lockstep.colo.machine.pair;
+
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Order;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Standby;
+import dev.lockstep.colo.machine.Standing;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.core.Operation;
+import dev.lockstep.colo.machine.core.Requester;
+import dev.lockstep.colo.machine.core.SecondarySession;
+import java.util.Optional;
+
+/// The secondary's events: it serves one session at a time.
+final class SecondarySide {
+    private SecondarySide() {}
+
+    static void handle(PairTransition t, Event event) {
+        if (event.ends(t.node.operation.ticket())) {
+            event.failure().ifPresentOrElse(reason -> failed(t, reason), () -> advance(t));
+            return;
+        }
+        SecondarySession.watch(t, event).ifPresent(reason -> {
+            StandbyGuest.rejectMemory(t, reason);
+            SecondaryCheckpoint.resume(t);
+        });
+        switch (event) {
+            case Event.Clock _ -> t.policy().awaitPrimary(t);
+            case Event.PeerRequest request -> answer(t, request);
+            case Event.OperatorCommand command -> execute(t, command);
+            case Event.GuestWrote _ -> t.node.guestWrote = true;
+            case Event.RemoteFailed(var _, String reason)
+            when t.peer.session.isPresent() -> {
+                t.report(reason);
+                dropSnapshot(t, event);
+            }
+            case Event.Filling _ -> dropSnapshot(t, event);
+            default -> {}
+        }
+    }
+
+    /// Ends the session, and starts to close its connections. Returns the ticket of that action.
+    static long fence(PairTransition t, String reason) {
+        SecondarySession.end(t, reason);
+        StandbyGuest.rejectMemory(t, reason);
+        return t.start(Action.Fence::new);
+    }
+
+    /// Disconnects the guests of `colo` mode before a checkpoint that their manager did not order. Their
+    /// memory would not match the disk, so they may not reconnect either.
+    static void evictGuests(PairTransition t, String cause) {
+        if (t.settings.supervised()) {
+            StandbyGuest.discard(t, cause + " changes the disk under the standby guest");
+        } else if (t.node.mode == Mode.COLO && t.node.hasClients && t.node.hasCheckpoint()) {
+            t.node.guestsBlocked = true;
+            t.node.hadGuest = false;
+            t.act(new Action.DisconnectClients(cause + " changes the disk under the secondary guest"));
+        }
+    }
+
+    /// Drops the snapshot of a resync when the buffers are full or have failed, because the resync must end.
+    private static void dropSnapshot(PairTransition t, Event cause) {
+        if (!t.node.hasPreSyncSnapshot || t.node.state != State.SYNCING) {
+            return;
+        }
+        if (t.node.isIdle()) {
+            t.node.operation = new PairOperation.DroppingSnapshot(
+                    PairOperation.DroppingSnapshot.Stage.DRAINING, t.drain(Optional.empty()));
+        } else {
+            t.defer(cause);
+        }
+    }
+
+    private static void dropSnapshot(PairTransition t, PairOperation.DroppingSnapshot operation) {
+        if (operation.stage() == PairOperation.DroppingSnapshot.Stage.STORING) {
+            t.node.hasPreSyncSnapshot = false;
+            t.act(new Action.StopSaving());
+            t.act(new Action.OpenGuest());
+            t.idle();
+        } else {
+            evictGuests(t, "a resync");
+            t.node.operation = new PairOperation.DroppingSnapshot(
+                    PairOperation.DroppingSnapshot.Stage.STORING,
+                    t.store(t.record().withoutCheckpoint()));
+        }
+    }
+
+    private static void answer(PairTransition t, Event.PeerRequest event) {
+        Requester requester = new Requester.Peer(event.call());
+        // Two nodes that wait for each other's reply would otherwise both time out.
+        boolean waitsForPeer = t.node.operation instanceof PairOperation.Negotiating
+                || t.node.operation instanceof PairOperation.Joining;
+        if (event.request() instanceof Message.Join
+                && t.node.operation instanceof PairOperation.Joining own
+                && own.stage() == PairOperation.Joining.Stage.JOINING) {
+            t.reject(requester, "the peer is beginning a session of its own");
+            return;
+        }
+        if (!t.node.isIdle() && !(waitsForPeer && event.request() instanceof Message.Query)) {
+            t.defer(event);
+            return;
+        }
+        switch (event.request()) {
+            case Message.Query _ -> {
+                if (RoleNegotiation.isNewPair(t.node)) {
+                    t.reject(requester, "the peer is being promoted at the same time");
+                } else {
+                    t.accept(requester, known(t));
+                }
+            }
+            case Message.Join join -> Acceptance.begin(t, requester, join);
+            case Message.Checkpoint message -> SecondaryCheckpoint.begin(t, requester, message);
+            case Message.Leave message -> SecondaryCheckpoint.beginLast(t, requester, message);
+            case Message.PeerStale(Identity primary) -> {
+                if (t.node.record
+                        .filter(record -> primary.descendsFrom(record.identity()))
+                        .isPresent()) {
+                    outdate(t, requester);
+                } else {
+                    t.reject(
+                            requester,
+                            "the secondary has a different history; `lockstep colo resync` overwrites it,"
+                                    + " and needs --force if it has writes that the primary lacks");
+                }
+            }
+            case Message.TakeOver message -> Promotion.takeOver(t, requester, message);
+            case Message.Grow message -> grow(t, requester, message);
+            case Message.SweepMarks message ->
+                t.reject(
+                        requester,
+                        t.peer.session.equals(Optional.of(message.session()))
+                                ? Refusal.of("the secondary has not read the membership record yet")
+                                : SecondarySession.OVER);
+            case Message.HandOver _ ->
+                t.reject(requester, "the secondary's disk is not up to date, or another member has been promoted");
+            case Message.Name _, Message.SetOwner _ -> throw new IllegalStateException("handled before the protocol");
+        }
+    }
+
+    private static Message.Known known(PairTransition t) {
+        boolean upToDate = Promotion.dataObstacle(t.node, FailoverTo.LATEST).isEmpty();
+        boolean wantsRole = upToDate && (t.node.standby == Standby.READY || t.node.forwardsClients());
+        return SecondarySession.describe(t, upToDate, wantsRole, Optional.empty());
+    }
+
+    /// Begins to store that the primary has continued alone.
+    static void outdate(PairTransition t, Requester requester) {
+        StandbyGuest.discard(t, "the primary has continued alone");
+        t.node.operation = new PairOperation.Outdating(
+                PairOperation.Outdating.Stage.FENCING, fence(t, "the primary has continued alone"), requester);
+    }
+
+    private static void outdate(PairTransition t, PairOperation.Outdating operation) {
+        if (!isWorseThanOutdated(t)) {
+            if (operation.stage() == PairOperation.Outdating.Stage.FENCING) {
+                // A former primary has no buffers, and does not get any here.
+                boolean hasCheckpoint = t.node.hasCheckpoint();
+                t.node.restarted |= !hasCheckpoint;
+                DurableRecord stale = t.record().as(Standing.STALE);
+                t.node.operation = new PairOperation.Outdating(
+                        PairOperation.Outdating.Stage.STORING,
+                        t.store(hasCheckpoint ? stale : stale.withoutCheckpoint()),
+                        operation.requester());
+                return;
+            }
+            t.degradeTo(State.STALE, "the primary has continued alone");
+        }
+        t.idle();
+        t.accept(operation.requester());
+    }
+
+    /// Whether the disk is inconsistent, or was a primary's and has writes in unknown places that its peer
+    /// never got. As an outdated disk it would get a partial resync.
+    private static boolean isWorseThanOutdated(PairTransition t) {
+        DurableRecord record = t.record();
+        return record.standing() == Standing.INCONSISTENT
+                || (record.role() == Role.PRIMARY && record.open() && t.node.lastSynced.isEmpty());
+    }
+
+    private static void grow(PairTransition t, Requester requester, Message.Grow request) {
+        if (t.peer.connected) {
+            t.reject(requester, SecondarySession.NOT_PRIMARY);
+        } else {
+            t.node.operation = new PairOperation.Growing(
+                    PairOperation.Growing.Stage.FENCING, fence(t, "resize"), requester, request);
+        }
+    }
+
+    private static void grow(PairTransition t, PairOperation.Growing operation) {
+        Message.Grow request = operation.request();
+        if (operation.stage() == PairOperation.Growing.Stage.GROWING) {
+            t.act(new Action.OpenGuest());
+            t.accept(operation.requester());
+            t.idle();
+            return;
+        }
+        evictGuests(t, "a resize");
+        t.node.guestWrote = false;
+        // After a clean end of the session the disk is the checkpoint. Otherwise the checkpoint goes with the buffers.
+        if (operation.stage() == PairOperation.Growing.Stage.FENCING
+                && t.node.hasCheckpoint()
+                && t.record().open()) {
+            t.node.restarted = true;
+            t.node.hasPreSyncSnapshot = false;
+            t.node.operation = new PairOperation.Growing(
+                    PairOperation.Growing.Stage.STORING,
+                    t.store(t.record().withoutCheckpoint()),
+                    operation.requester(),
+                    request);
+        } else {
+            long ticket = t.start(it -> new Action.Grow(it, request.disk(), request.bytes()));
+            t.node.operation = new PairOperation.Growing(
+                    PairOperation.Growing.Stage.GROWING, ticket, operation.requester(), request);
+        }
+    }
+
+    private static void execute(PairTransition t, Event.OperatorCommand command) {
+        Requester requester = new Requester.Operator(command.request());
+        if (command.order() instanceof Order.Failover
+                && t.node.operation instanceof PairOperation.Promoting operation
+                && operation.stage() != PairOperation.Promoting.Stage.CLAIMING) {
+            t.reject(requester, "a failover is already in progress");
+            return;
+        }
+        if (!t.node.isIdle()) {
+            t.defer(command);
+            return;
+        }
+        switch (command.order()) {
+            case Order.Failover order -> Promotion.begin(t, requester, order);
+            case Order.Checkpoint _ -> SecondaryCheckpoint.beginLocal(t, requester);
+            case Order.GoAlone _ -> t.reject(requester, "this node is the secondary; fail over to promote it");
+            case Order.Resync _, Order.Switchover _, Order.Resize _, Order.Change _ ->
+                t.reject(requester, SecondarySession.NOT_PRIMARY);
+            case Order.Quit order
+            when t.node.state == State.RUNNING && t.nanos - order.latestNanos() < 0 -> t.defer(command);
+            case Order.Quit _ -> {
+                t.act(new Action.ShutGuest());
+                t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
+            }
+            case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
+        }
+    }
+
+    private static void advance(PairTransition t) {
+        switch (t.node.operation) {
+            case PairOperation.Accepting operation -> Acceptance.advance(t, operation);
+            case PairOperation.Swapping operation -> SecondaryCheckpoint.advance(t, operation);
+            case PairOperation.Outdating operation -> outdate(t, operation);
+            case PairOperation.DroppingSnapshot operation -> dropSnapshot(t, operation);
+            case PairOperation.Growing operation -> grow(t, operation);
+            case Operation.Stopping operation -> t.exit(operation.requester());
+            default -> {}
+        }
+    }
+
+    private static void failed(PairTransition t, String reason) {
+        Operation operation = t.node.operation;
+        t.report(reason);
+        if (operation instanceof PairOperation.Outdating outdating) {
+            // The session is closed and only the flush has failed. That disk is outdated all the more.
+            outdate(t, outdating);
+            return;
+        }
+        if (operation instanceof PairOperation.DroppingSnapshot dropping) {
+            // Buffers whose files have failed would otherwise fail every later resync too.
+            if (dropping.stage() == PairOperation.DroppingSnapshot.Stage.DRAINING) {
+                t.node.operation = new PairOperation.DroppingSnapshot(
+                        PairOperation.DroppingSnapshot.Stage.FENCING, fence(t, reason));
+                return;
+            }
+            if (dropping.stage() == PairOperation.DroppingSnapshot.Stage.FENCING) {
+                dropSnapshot(t, dropping);
+                return;
+            }
+        }
+        SecondarySession.abort(t, reason, operation instanceof PairOperation.Accepting);
+    }
+}
