@@ -112,6 +112,11 @@ public sealed interface Event {
     /// @param flush whether the request was a flush, so that completed writes may be lost
     record DiskFailed(String reason, boolean flush) implements Event {}
 
+    /// The local disk lacks data that it had: it was truncated or replaced, for example. The machine treats it as
+    /// failed, and
+    /// starts no [Action.TestDisk] until it has stored the disk as [DiskIdentity#CHANGED].
+    record DiskDamaged(String reason) implements Event {}
+
     /// The resync of a session has reached the end of the disk.
     record Copied(Nonce session) implements Event {}
 

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
@@ -31,6 +32,10 @@ public final class LocalFailure {
             diskFailed(t, failed);
             return true;
         }
+        if (event instanceof Event.DiskDamaged(String reason)) {
+            diskDamaged(t, reason);
+            return true;
+        }
         if (t.node.diskFailure.isEmpty()) {
             return false;
         }
@@ -38,10 +43,19 @@ public final class LocalFailure {
         if (event.ends(test.call())) {
             if (event instanceof Event.Done) {
                 t.node.diskFailure = Optional.empty();
+            } else if (event instanceof Event.Stored) {
+                t.node.damaged = false;
+                setTest(t, PeerState.Attempt.waiting(t.nanos - Timing.RETRY_NANOS));
             } else {
                 setTest(t, PeerState.Attempt.waiting(t.nanos));
             }
             return true;
+        }
+        if (t.node.damaged) {
+            if (event instanceof Event.Clock && test.call() == 0 && t.node.isIdle()) {
+                retireDamagedDisk(t);
+            }
+            return false;
         }
         // A commit after a failover tests the disk itself, and may reopen it.
         boolean due = test.call() == 0 && t.nanos - test.triedNanos() >= Timing.RETRY_NANOS;
@@ -53,6 +67,35 @@ public final class LocalFailure {
 
     private static void setTest(Transition<?> t, PeerState.Attempt test) {
         t.node.diskFailure = t.node.diskFailure.map(failure -> new NodeState.DiskFailure(failure.reason(), test));
+    }
+
+    private static void diskDamaged(Transition<?> t, String reason) {
+        if (t.node.damaged) {
+            return;
+        }
+        if (t.node.record.isPresent()) {
+            t.node.damaged = true;
+            t.node.diskIdentity = DiskIdentity.CHANGED;
+            long _ = t.store(t.record());
+        }
+        t.node.diskFailure = Optional.empty();
+        diskFailed(t, new Event.DiskFailed(reason, /* flush= */ false));
+    }
+
+    /// Completes the reaction to damage, after any operation that was in progress and has trusted the disk.
+    private static void retireDamagedDisk(Transition<?> t) {
+        t.node.diskIdentity = DiskIdentity.CHANGED;
+        if (t.node.role == Role.PRIMARY) {
+            if (t.node.hasSuccessor()) {
+                t.primaryDiskFailed(t.node.error().orElseThrow());
+            }
+            return;
+        }
+        if (t.peer.session.isPresent()) {
+            SecondarySession.end(t, "the local disk is damaged");
+            long _ = t.start(Action.Fence::new);
+        }
+        setTest(t, PeerState.Attempt.inFlight(t.store(t.record()), t.nanos));
     }
 
     private static void diskFailed(Transition<?> t, Event.DiskFailed failed) {

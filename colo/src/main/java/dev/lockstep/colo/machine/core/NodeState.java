@@ -53,6 +53,11 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     public DiskIdentity diskIdentity;
     public Optional<DiskFailure> diskFailure = Optional.empty();
 
+    /// Whether the disk is damaged, and the node has not yet stored that as an idle secondary. A primary that keeps its
+    /// role
+    /// keeps this too.
+    public boolean damaged;
+
     /// Whether an earlier process, or an earlier role, left the record open, so that the writes in flight
     /// at that time are unknown.
     public boolean restarted;
@@ -137,6 +142,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         durable = other.durable;
         diskIdentity = other.diskIdentity;
         diskFailure = other.diskFailure;
+        damaged = other.damaged;
         restarted = other.restarted;
         lostUnflushedWrites = other.lostUnflushedWrites;
         allowOverwrite = other.allowOverwrite;

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
@@ -154,10 +155,13 @@ public abstract class Transition<S extends NodeState> {
 
     /// Starts to store a record, which takes effect at its [Event.Stored].
     public long store(DurableRecord next) {
+        if (node.damaged) {
+            node.lastSynced = Optional.empty();
+        }
+        DiskIdentity disk = node.damaged ? DiskIdentity.CHANGED : node.diskIdentity;
         LossMarking.storing(node, next);
         node.record = Optional.of(next);
-        long ticket = start(
-                it -> new Action.Store(it, next, node.lastSynced, node.diskIdentity, node.owner, node.enrolment()));
+        long ticket = start(it -> new Action.Store(it, next, node.lastSynced, disk, node.owner, node.enrolment()));
 
         VolumeOwnership.storing(node, ticket);
         return ticket;

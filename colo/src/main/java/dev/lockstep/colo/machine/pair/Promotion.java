@@ -330,7 +330,7 @@ public final class Promotion {
         if (node.record.isEmpty()) {
             return Optional.of("this node was never in sync with a primary");
         }
-        if (node.diskIdentity == DiskIdentity.CHANGED) {
+        if (node.diskIdentity == DiskIdentity.CHANGED || node.damaged) {
             return Optional.of("this node's disk was replaced or modified since it was last in sync");
         }
         boolean latest = to == FailoverTo.LATEST;
