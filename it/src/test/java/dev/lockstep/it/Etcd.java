@@ -121,6 +121,21 @@ final class Etcd implements AutoCloseable {
                 .output();
     }
 
+    /// Stores the keys that `etcdctl get -w json` has listed, except those that belong to a lease.
+    void putAll(JsonNode keys) throws IOException, InterruptedException {
+        try (var client = new dev.lockstep.colo.arbiter.Etcd(arbiterOptions())) {
+            for (JsonNode entry : keys) {
+                if (!entry.has("lease")) {
+                    JsonNode _ = client.call(
+                            "kv/put",
+                            Json.object()
+                                    .put("key", entry.path("key").asText())
+                                    .put("value", entry.path("value").asText()));
+                }
+            }
+        }
+    }
+
     /// Kills the member and starts it again with its data.
     void restart() {
         close();

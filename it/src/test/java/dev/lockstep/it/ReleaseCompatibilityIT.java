@@ -6,11 +6,13 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Slow;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.RandomAccessFile;
@@ -35,6 +37,7 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.FieldSource;
 
 /// Starts each kind of server on files that a release wrote (`it/api/record-files`), and
@@ -46,7 +49,11 @@ import org.junit.jupiter.params.provider.FieldSource;
 class ReleaseCompatibilityIT {
     private static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
     private static final Path LAUNCHER = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));
-    private static final List<String> RELEASES = List.of("1e432fad", "6276c36c");
+    private static final List<String> RELEASES = List.of("1e432fad", "6276c36c", "ab7866c3");
+
+    /// The releases that have `colo node` with forwarding, checksums on the hub, and backups.
+    static final List<String> RECENT = List.of("6276c36c", "ab7866c3");
+
     private static final int MIB = 1 << 20;
     private static final Duration LIMIT = Duration.ofMinutes(1);
 
@@ -149,9 +156,10 @@ class ReleaseCompatibilityIT {
         }
     }
 
-    @Test
-    void nodes_that_choose_their_roles_resume_a_stopped_pair() throws Exception {
-        unpack("6276c36c", "stopped");
+    @ParameterizedTest
+    @FieldSource("RECENT")
+    void nodes_that_choose_their_roles_resume_a_stopped_pair(String release) throws Exception {
+        unpack(release, "stopped");
         int[] ports = {Ports.free(), Ports.free()};
         String node = "colo node --name=vm1 -f raw --mode=sync --heartbeat-timeout=30 --disk=%1$s/THIS.raw"
                 + " --export=unix:%1$s/THIS.sock --listen=unix:%1$s/THIS.repl --monitor=unix:%1$s/THIS.mon"
@@ -168,9 +176,10 @@ class ReleaseCompatibilityIT {
         assertNoneMissing("node");
     }
 
-    @Test
-    void the_stored_checksums_of_a_hub_reveal_damage() throws Exception {
-        unpack("6276c36c", "hub");
+    @ParameterizedTest
+    @FieldSource("RECENT")
+    void the_stored_checksums_of_a_hub_reveal_damage(String release) throws Exception {
+        unpack(release, "hub");
         changeUnnoticed("replicas/vm1/V1.raw", 10 * MIB);
         startHub();
         Peer.Result result = Lockstep.run("hub", "verify", "--monitor", socket("hub.mon"));
@@ -178,9 +187,10 @@ class ReleaseCompatibilityIT {
         assertTrue(result.toString().contains("V1.raw"), result::toString);
     }
 
-    @Test
-    void a_backup_repository_restores_and_takes_the_next_increment() throws Exception {
-        unpack("6276c36c", "backup");
+    @ParameterizedTest
+    @FieldSource("RECENT")
+    void a_backup_repository_restores_and_takes_the_next_increment(String release) throws Exception {
+        unpack(release, "backup");
         Lockstep _ = start("nbd -t -f raw -k %1$s/disk.sock --monitor unix:%1$s/disk.mon %1$s/disk.raw");
         String output = Lockstep.succeed(words("backup run --repo %1$s/backups --monitor unix:%1$s/disk.mon"));
         assertTrue(output.contains("incremental"), output);
@@ -195,6 +205,64 @@ class ReleaseCompatibilityIT {
                 .contains("kept 1 of 3"));
         Lockstep.succeed(words("backup restore --repo %1$s/backups --force %1$s/restored.raw"));
         assertEquals(-1, Files.mismatch(directory.resolve("restored.raw"), directory.resolve("disk.raw")));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"compressed, ''", "encrypted, --key-file %1$s/backup.key"})
+    void compressed_and_encrypted_backups_restore(String scenario, String key) throws Exception {
+        unpack("ab7866c3", scenario);
+        for (int id = 1; id <= 2; id++) {
+            Tool.succeed(words("backup restore --repo %1$s/backups --force %1$s/restored.raw --at " + id + " " + key));
+            assertEquals(1, readFile("restored.raw", 0));
+            assertEquals(id == 2 ? 2 : 0, readFile("restored.raw", MIB));
+        }
+    }
+
+    /// The catalog and the membership records have the addresses of the hosts, so those are fixed.
+    @Test
+    @NeedsPeers
+    void a_cluster_starts_from_its_configuration_pools_and_keys_in_etcd() throws Exception {
+        unpack("ab7866c3", "cluster");
+        try (Etcd etcd = new Etcd(directory)) {
+            startHost("alpha", etcd);
+            // Only the pool has the catalog so far.
+            JsonNode saved = execute("alpha/cluster.mon", "cluster-status", "{}");
+            assertEquals(2, saved.path("volumes").size(), saved::toString);
+            servers.pop().close();
+            etcd.putAll(
+                    Json.parse(Files.readString(directory.resolve("etcd.json"))).path("kvs"));
+            List<String> hosts = List.of("alpha", "bravo", "charlie");
+            for (String host : hosts) {
+                startHost(host, etcd);
+            }
+            await().atMost(LIMIT.multipliedBy(2)).untilAsserted(() -> {
+                JsonNode status = execute("alpha/cluster.mon", "cluster-status", "{}");
+                assertEquals("[]", status.path("attention").toString());
+                assertEquals(1800, status.path("replaceAfterSeconds").asInt());
+                assertEquals("rack-bravo", status.at("/hosts/1/zone").asText());
+                assertEquals(3, status.at("/volumes/0/inSync").asInt());
+                assertEquals(2, status.at("/volumes/1/inSync").asInt());
+            });
+            for (String host : hosts) {
+                String uri = "nbd+unix:///%s?socket=" + directory.resolve(host + "/cluster.sock");
+                await().atMost(LIMIT).ignoreExceptions().untilAsserted(() -> {
+                    assertEquals(1, read(uri.formatted("vm1"), 0));
+                    assertEquals(2, read(uri.formatted("vm2"), 0));
+                });
+            }
+            observe("cluster", "alpha/cluster.mon", "cluster-status", "127.250.52.1:10903");
+            assertNoneMissing("cluster");
+        }
+    }
+
+    private void startHost(String host, Etcd etcd) throws IOException {
+        Path config = directory.resolve(host + "/cluster.host");
+        Files.writeString(
+                config,
+                Files.readString(config)
+                        .replaceAll("/.*/cluster/(?=" + host + "/)", directory + "/")
+                        .replaceAll("etcd://.*", "etcd://127.0.0.1:" + etcd.port()));
+        Lockstep _ = start("cluster serve --config " + config);
     }
 
     private void checkDaemon(int port) throws IOException {
@@ -221,14 +289,16 @@ class ReleaseCompatibilityIT {
                         "--strip-components=1",
                         scenario)
                 .expectSuccess();
-        for (String name : List.of("P.raw", "S.raw")) {
-            Path state = directory.resolve(name + ".lockstep");
-            if (Files.exists(state)) {
-                BasicFileAttributes disk = Files.readAttributes(directory.resolve(name), BasicFileAttributes.class);
+        try (Stream<Path> files = Files.walk(directory)) {
+            for (Path state : files.filter(it -> it.toString().matches(".*(\\.raw\\.lockstep|@\\w+/state)"))
+                    .toList()) {
+                Path image = state.resolveSibling(
+                        state.getFileName().toString().replace(".lockstep", "").replace("state", "disk.raw"));
+                BasicFileAttributes disk = Files.readAttributes(image, BasicFileAttributes.class);
                 Files.writeString(
                         state,
                         Files.readString(state)
-                                .replaceAll("(?m)^disk .*", "disk " + directory.resolve(name))
+                                .replaceAll("(?m)^disk .*", "disk " + image)
                                 .replaceAll("(?m)^file .*", "file " + disk.fileKey())
                                 .replaceAll("(?m)^made .*", "made " + disk.creationTime()));
             }
@@ -300,8 +370,12 @@ class ReleaseCompatibilityIT {
         return Files.readAllBytes(directory.resolve(name))[offset];
     }
 
-    /// Collects a server's commands, arguments, events, status keys and metric names with their labels.
     private void observe(String kind, String monitor, String status, int metricsPort) throws IOException {
+        observe(kind, monitor, status, "127.0.0.1:" + metricsPort);
+    }
+
+    /// Collects a server's commands, arguments, events, status keys and metric names with their labels.
+    private void observe(String kind, String monitor, String status, String metrics) throws IOException {
         execute(monitor, "query-commands", "{}")
                 .findValuesAsText("name")
                 .forEach(name -> seen.add(kind + " command " + name));
@@ -312,7 +386,8 @@ class ReleaseCompatibilityIT {
             String name = entry.path("name").asText();
             if (entry.path("meta-type").asText().equals("event")) {
                 seen.add(kind + " event " + name);
-            } else if (entry.has("arg-type") && (kind.equals("daemon") || name.matches("(colo|hub)-.*"))) {
+            } else if (entry.has("arg-type")
+                    && (kind.equals("daemon") || name.matches("(colo|hub|cluster|volume|guest|x-host)-.*"))) {
                 types.getOrDefault(entry.path("arg-type").asText(), entry)
                         .path("members")
                         .forEach(member -> seen.add("%s argument %s %s"
@@ -320,9 +395,8 @@ class ReleaseCompatibilityIT {
             }
         }
         addKeys(kind + " key " + status + " ", execute(monitor, status, "{}"));
-        try (InputStream page = URI.create("http://127.0.0.1:%d/metrics".formatted(metricsPort))
-                .toURL()
-                .openStream()) {
+        try (InputStream page =
+                URI.create("http://%s/metrics".formatted(metrics)).toURL().openStream()) {
             for (String line : new String(page.readAllBytes(), StandardCharsets.UTF_8).split("\n", -1)) {
                 if (line.startsWith("lockstep_")) {
                     String name = kind + " metric " + line.replaceFirst("[{ ].*", "");

@@ -28,7 +28,7 @@ class UpgradeIT {
     private static final long SEED = Seeds.get();
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 16 << 20;
-    private static final String PREVIOUS = "6276c36c";
+    private static final String PREVIOUS = "ab7866c3";
     private static final String DURABLE = "--buffers %1$s.buffers --durable --checkpoint-every 2";
 
     @TempDir
@@ -78,7 +78,7 @@ class UpgradeIT {
 
     @SoakOnly
     @ParameterizedTest
-    @ValueSource(strings = {"1e432fad", PREVIOUS})
+    @ValueSource(strings = {"1e432fad", "6276c36c", PREVIOUS})
     void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
         Path released = released(release);
         createDisks();
