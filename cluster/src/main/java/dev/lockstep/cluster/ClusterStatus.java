@@ -32,6 +32,8 @@ public record ClusterStatus(
     /// @param provisionedBytes the sum of its replicas' sizes
     /// @param replicas how many volumes have it as a member, or are to
     /// @param leased whether it holds its lease in etcd, without which it receives no replicas
+    /// @param version the version of Lockstep that it runs, or ran last; null if that release does not publish it
+    /// @param format the newest catalog format that this version supports
     public record HostStatus(
             String name,
             String zone,
@@ -43,5 +45,7 @@ public record ClusterStatus(
             long provisionedBytes,
             int replicas,
             int primaries,
-            boolean leased) {}
+            boolean leased,
+            @Nullable String version,
+            int format) {}
 }

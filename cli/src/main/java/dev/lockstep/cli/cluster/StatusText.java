@@ -54,7 +54,8 @@ public final class StatusText {
                         .put("FREE", host.online() ? Sizes.human(host.freeBytes()) : NONE)
                         .put("PROVISIONED", Sizes.human(host.provisionedBytes()))
                         .put("REPLICAS", host.replicas())
-                        .put("PRIMARIES", host.primaries())));
+                        .put("PRIMARIES", host.primaries())
+                        .put("VERSION", version(host))));
         parts.add(guests(cluster.guests()));
         parts.add(volumes(unsettled));
         parts.add(
@@ -62,6 +63,14 @@ public final class StatusText {
                         ? "Nothing needs attention."
                         : cluster.attention().stream().collect(Collectors.joining("\n- ", "Needs attention:\n- ", "")));
         return parts.stream().filter(part -> !part.isEmpty()).collect(Collectors.joining("\n\n"));
+    }
+
+    /// A host that answers with an earlier release reports no formats.
+    private static String version(ClusterStatus.HostStatus host) {
+        if (host.format() == 0) {
+            return NONE;
+        }
+        return "%s (format %d)".formatted(host.version() == null ? "older" : host.version(), host.format());
     }
 
     private static String state(ClusterStatus.HostStatus host) {

@@ -26,6 +26,7 @@ public final class Catalog {
     /// followed by the nonces of the preceding versions.
     static final String HEAD = "head";
 
+    static final String FORMAT = "format";
     static final String SETTINGS = "settings";
     static final String HOSTS = "hosts/";
     public static final String VOLUMES = "volumes/";
@@ -106,6 +107,32 @@ public final class Catalog {
         return settings == null ? 0 : versionOf(head());
     }
 
+    /// Returns the format that a host must support to use this catalog. An invalid value counts as absent.
+    public int format() {
+        return get(FORMAT)
+                .map(String::strip)
+                .filter(it -> it.matches("[0-9]{1,9}"))
+                .map(Integer::parseInt)
+                .orElse(HostVersion.FIRST.format());
+    }
+
+    /// Returns why this release must not use this catalog; empty if it may.
+    Optional<String> formatFault() {
+        return format() <= HostVersion.CURRENT.format()
+                ? Optional.empty()
+                : Optional.of(
+                        "the cluster's catalog has format %d, but Lockstep %s supports only formats up to %d; upgrade Lockstep on this host"
+                                .formatted(format(), HostVersion.CURRENT.release(), HostVersion.CURRENT.format()));
+    }
+
+    /// Rejects a catalog whose format is newer than this release.
+    void requireFormat() throws IOException {
+        Optional<String> fault = formatFault();
+        if (fault.isPresent()) {
+            throw new IOException(fault.get());
+        }
+    }
+
     /// Returns the value of [#HEAD]; empty if there is none.
     String head() {
         return entries.getOrDefault(HEAD, "");
@@ -153,7 +180,7 @@ public final class Catalog {
             }
         });
         other.volumes.values().stream().filter(it -> it.origin() == null).forEach(it -> merge(it, edit));
-        return with(edit);
+        return with(edit.over(this));
     }
 
     private void merge(VolumeRecord complete, CatalogEdit edit) {

@@ -15,26 +15,38 @@ public final class CatalogEdit {
 
     private final Map<String, Optional<String>> changes = new TreeMap<>();
 
+    /// The changes whose values are records.
+    private final Map<String, Record> records = new TreeMap<>();
+
     /// Writes a key, which is relative to the catalog, such as `guests/vm1`.
     public CatalogEdit put(String key, String value) {
+        records.remove(key);
         changes.put(key, Optional.of(value));
         return this;
     }
 
+    /// Writes a record as JSON. Fields of the stored value that its type does not have are preserved.
+    public CatalogEdit put(String key, Record value) {
+        put(key, RecordJson.text(value));
+        records.put(key, value);
+        return this;
+    }
+
     public CatalogEdit put(ClusterSettings settings) {
-        return put(Catalog.SETTINGS, RecordJson.text(settings));
+        return put(Catalog.SETTINGS, settings);
     }
 
     public CatalogEdit put(HostRecord host) {
-        return put(Catalog.HOSTS + host.name(), RecordJson.text(host));
+        return put(Catalog.HOSTS + host.name(), host);
     }
 
     public CatalogEdit put(VolumeRecord volume) {
-        return put(Catalog.VOLUMES + volume.name(), RecordJson.text(volume));
+        return put(Catalog.VOLUMES + volume.name(), volume);
     }
 
     /// Deletes a key, which is relative to the catalog.
     public CatalogEdit delete(String key) {
+        records.remove(key);
         changes.put(key, Optional.empty());
         return this;
     }
@@ -47,7 +59,16 @@ public final class CatalogEdit {
     /// Writes the tombstone of a deleted volume, or deletes it if no host has a replica left.
     public CatalogEdit putTombstone(VolumeRecord volume) {
         String key = Catalog.TOMBSTONES + volume.id();
-        return volume.surplus().isEmpty() ? delete(key) : put(key, RecordJson.text(volume));
+        return volume.surplus().isEmpty() ? delete(key) : put(key, volume);
+    }
+
+    /// Returns this edit with the fields that a later release has added to the records that it replaces.
+    CatalogEdit over(Catalog base) {
+        CatalogEdit merged = new CatalogEdit();
+        merged.changes.putAll(changes);
+        records.forEach((key, value) ->
+                base.get(key).ifPresent(stored -> merged.put(key, RecordJson.rewrite(stored, value))));
+        return merged;
     }
 
     /// Returns the new value of each key; empty for a key that is deleted.

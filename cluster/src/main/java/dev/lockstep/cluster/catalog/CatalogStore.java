@@ -132,14 +132,21 @@ public final class CatalogStore implements AutoCloseable {
                 stored = nextStored;
                 outage = nextOutage;
                 Catalog known = view.catalog();
-                Catalog catalog = nextOutage == null && nextStored.follows(known) ? nextStored : known;
+                Catalog catalog = nextOutage == null
+                                && nextStored.follows(known)
+                                && nextStored.formatFault().isEmpty()
+                        ? nextStored
+                        : known;
                 view = new ClusterView(catalog, leases, records, fault(catalog, leases));
             });
         }
     }
 
     /// Takes the catalog that the host has saved, unless the view has a later one.
-    public void remember(Catalog saved) {
+    ///
+    /// @throws IOException if its format is newer than this release
+    public void remember(Catalog saved) throws IOException {
+        saved.requireFormat();
         if (saved.version() > 0) {
             changeView(() -> {
                 ClusterView last = view;
@@ -164,6 +171,9 @@ public final class CatalogStore implements AutoCloseable {
     private @Nullable String fault(Catalog catalog, Map<String, Presence> online) {
         if (outage != null) {
             return outage;
+        }
+        if (!supportsFormat()) {
+            return stored.formatFault().orElseThrow();
         }
         if (!stored.mayPrecede(catalog)) {
             return "etcd holds another cluster (%s) than this host belongs to (%s); check its address"
@@ -207,6 +217,11 @@ public final class CatalogStore implements AutoCloseable {
         return stored;
     }
 
+    /// Whether this release may use the catalog in etcd. If not, the view keeps the last catalog that it could use.
+    public boolean supportsFormat() {
+        return stored.formatFault().isEmpty();
+    }
+
     /// Whether etcd is reachable, whatever it holds.
     public boolean isConnected() {
         return outage == null;
@@ -242,7 +257,7 @@ public final class CatalogStore implements AutoCloseable {
     /// Returns a view that has every change of the catalog, the leases and the membership records that was complete
     /// before the call. It may have a fault.
     ///
-    /// @throws IOException if etcd is unavailable
+    /// @throws IOException if etcd is unavailable, or its catalog has a newer format than this release
     public ClusterView refresh() throws IOException, InterruptedException {
         Catalog before = stored;
         String head;
@@ -268,6 +283,7 @@ public final class CatalogStore implements AutoCloseable {
         if (!arrived) {
             throw new IOException(Objects.requireNonNullElse(outage, "etcd does not deliver its changes"));
         }
+        stored.requireFormat();
         return view;
     }
 
@@ -284,7 +300,7 @@ public final class CatalogStore implements AutoCloseable {
                 if (base.fault() != null) {
                     throw new IOException(base.fault());
                 }
-                CatalogEdit edit = change.decide(base);
+                CatalogEdit edit = change.decide(base).over(base.catalog());
                 if (edit.changes().isEmpty()) {
                     return base;
                 }
@@ -306,6 +322,7 @@ public final class CatalogStore implements AutoCloseable {
     /// Replaces the catalog in etcd with a newer one. An interrupted call can be repeated, because the version is
     /// raised only by the last transaction.
     public void restore(Catalog newest) throws IOException, InterruptedException {
+        newest.requireFormat();
         long version = newest.version() + RESTORE_VERSIONS;
         writing.acquire();
         try {

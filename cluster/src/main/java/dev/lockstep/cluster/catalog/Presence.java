@@ -9,10 +9,21 @@ import org.jspecify.annotations.Nullable;
 /// @param poolFault why its pool cannot be used; null if it can
 /// @param failedVolumes the IDs of the volumes whose replica has not been running for `replace-after`
 /// @param newerCatalog a version above etcd's if etcd lacks changes that the host has seen; otherwise 0
+/// @param version null if the host's release does not publish it
 ///
 /// @hidden
-public record Presence(long freeBytes, @Nullable String poolFault, Set<String> failedVolumes, long newerCatalog) {
+public record Presence(
+        long freeBytes,
+        @Nullable String poolFault,
+        Set<String> failedVolumes,
+        long newerCatalog,
+        @Nullable HostVersion version) {
     public Presence {
         failedVolumes = Set.copyOf(failedVolumes);
+    }
+
+    /// Creates the presence of a host that runs this release.
+    public Presence(long freeBytes, @Nullable String poolFault, Set<String> failedVolumes, long newerCatalog) {
+        this(freeBytes, poolFault, failedVolumes, newerCatalog, HostVersion.CURRENT);
     }
 }

@@ -9,6 +9,7 @@ import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.util.Map;
 
 /// Converts records to JSON and back. Unknown members are ignored, so that hosts can be upgraded one by one.
 ///
@@ -31,6 +32,28 @@ public final class RecordJson {
     /// Converts a record to one line of text.
     public static String text(Record value) {
         return Json.text(tree(value));
+    }
+
+    /// Converts a record to text, together with the members of its previous text that its type does not have.
+    static String rewrite(String previous, Record value) {
+        ObjectNode next = tree(value);
+        try {
+            JsonNode stored = Json.parse(previous);
+            copyUnknown(stored, tree(read(stored, value.getClass())), next);
+        } catch (IOException _) {
+            // An invalid value is replaced as a whole.
+        }
+        return Json.text(next);
+    }
+
+    private static void copyUnknown(JsonNode stored, JsonNode known, ObjectNode next) {
+        for (Map.Entry<String, JsonNode> member : stored.properties()) {
+            if (!known.has(member.getKey())) {
+                next.putIfAbsent(member.getKey(), member.getValue());
+            } else if (next.get(member.getKey()) instanceof ObjectNode nested) {
+                copyUnknown(member.getValue(), known.get(member.getKey()), nested);
+            }
+        }
     }
 
     /// Converts an object to a record.

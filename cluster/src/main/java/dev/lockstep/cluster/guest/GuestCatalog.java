@@ -156,9 +156,7 @@ final class GuestCatalog {
             edit.delete(GUESTS + guest.name());
             guest.definition().volumes().forEach(volume -> edit.delete(VOLUMES + volume));
         } else {
-            edit.put(
-                    GUESTS + guest.name(),
-                    RecordJson.text(new Entry(view.catalog().version(), guest)));
+            edit.put(GUESTS + guest.name(), new Entry(view.catalog().version(), guest));
         }
         return edit;
     }

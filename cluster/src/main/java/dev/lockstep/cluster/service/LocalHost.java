@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostLease;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.pool.Pool;
@@ -77,7 +78,9 @@ final class LocalHost implements AutoCloseable {
             if (hasPool
                     && store.isConnected()
                     && !lost
-                    && store.create(new CatalogEdit().put(config.toSettings()).put(config.toRecord()))) {
+                    && store.create(HostVersion.register(view, name())
+                            .put(config.toSettings())
+                            .put(config.toRecord()))) {
                 LOG.info("founded the cluster {}", config.toSettings().id());
             }
             return INTERVAL;
@@ -86,9 +89,8 @@ final class LocalHost implements AutoCloseable {
         boolean isNew = joining && (hasPool || !view.isRemoved(name()));
         CatalogStore.Change registration = latest -> {
             HostRecord wanted = ClusterSetup.admit(latest.catalog(), config, isNew, hasReplicas);
-            return wanted.equals(latest.catalog().hosts().get(name()))
-                    ? new CatalogEdit()
-                    : new CatalogEdit().put(wanted);
+            CatalogEdit edit = latest.isCurrent() ? HostVersion.register(latest, name()) : new CatalogEdit();
+            return wanted.equals(latest.catalog().hosts().get(name())) ? edit : edit.put(wanted);
         };
         if (!registration.decide(view).changes().isEmpty()) {
             ClusterView _ = store.update(registration);
@@ -105,7 +107,7 @@ final class LocalHost implements AutoCloseable {
         ClusterView view = store.view();
         Catalog catalog = view.catalog();
         Catalog stored = store.stored();
-        if (!isMember(view) || !stored.mayPrecede(catalog)) {
+        if (!isMember(view) || !stored.mayPrecede(catalog) || !store.supportsFormat()) {
             lease.revoke();
         } else if (store.isConnected()) {
             long newer = stored.follows(catalog) ? 0 : Math.max(catalog.version(), stored.version() + 1);

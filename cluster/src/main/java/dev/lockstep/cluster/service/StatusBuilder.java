@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -100,6 +101,7 @@ final class StatusBuilder {
         long primaries = volumes.stream()
                 .filter(volume -> host.name().equals(volume.primary()))
                 .count();
+        HostVersion version = HostVersion.of(view, host.name());
         return new ClusterStatus.HostStatus(
                 host.name(),
                 host.zone(),
@@ -111,7 +113,9 @@ final class StatusBuilder {
                 placement.provisionedBytes(host.name()),
                 (int) replicas,
                 (int) primaries,
-                view.online().containsKey(host.name()));
+                view.online().containsKey(host.name()),
+                version.release(),
+                version.format());
     }
 
     private List<String> hostNotes(HostRecord host) {

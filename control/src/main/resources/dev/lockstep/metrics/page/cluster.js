@@ -33,6 +33,7 @@ function hostsCard({hosts, host: self}) {
     'Provisioned': host => bytes(host.provisionedBytes),
     'Replicas': host => count(host.replicas),
     'Primaries': host => count(host.primaries),
+    'Version': host => host.format ? `${host.version ?? 'older'} (format ${host.format})` : null,
   }));
 }
 

@@ -1,0 +1,43 @@
+package dev.lockstep.cluster.catalog;
+
+import java.util.Collection;
+import java.util.List;
+import java.util.Optional;
+
+/// A feature that hosts of earlier releases lack, with the first catalog format whose hosts have it.
+///
+/// @hidden
+public enum Feature {
+    VOLUME_IDS("telling volumes of the same name apart", 2),
+    ;
+
+    private final String description;
+    private final int format;
+
+    Feature(String description, int format) {
+        this.description = description;
+        this.format = format;
+    }
+
+    /// Whether a host has the feature.
+    public boolean isOn(ClusterView view, String host) {
+        return HostVersion.of(view, host).format() >= format;
+    }
+
+    /// Returns a message that names the hosts of the cluster that lack the feature; empty if all have it.
+    public Optional<String> obstacle(ClusterView view) {
+        return obstacle(
+                view,
+                view.catalog().presentHosts().stream().map(HostRecord::name).toList());
+    }
+
+    /// Returns a message that names those of some hosts that lack the feature; empty if all have it.
+    public Optional<String> obstacle(ClusterView view, Collection<String> hosts) {
+        List<String> older =
+                hosts.stream().filter(host -> !isOn(view, host)).sorted().toList();
+        return older.isEmpty()
+                ? Optional.empty()
+                : Optional.of("%s needs a newer release on %s; upgrade Lockstep there"
+                        .formatted(description, String.join(", ", older)));
+    }
+}
