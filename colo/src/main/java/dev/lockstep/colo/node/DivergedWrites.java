@@ -6,6 +6,7 @@ import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
 import static java.nio.file.StandardOpenOption.WRITE;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.intent.WriteIntentFile;
@@ -94,7 +95,7 @@ final class DivergedWrites {
                 long end =
                         Math.min(size, (long) regions.nextClearBit(at) * WriteIntentFile.REGION_BYTES - part.offset());
                 if (from < end) {
-                    copy(part, from, end, file);
+                    copyData(part, from, end, file);
                     ranges.append(from).append(' ').append(end - from).append('\n');
                 }
             }
@@ -104,6 +105,17 @@ final class DivergedWrites {
         Files.writeString(unfinished, ranges, CREATE, TRUNCATE_EXISTING, WRITE, SYNC);
         DirectorySync.parentOf(Files.move(unfinished, list, StandardCopyOption.ATOMIC_MOVE));
         LOG.warn("saved this node's diverged writes to {}; {} lists their ranges", image, list);
+    }
+
+    private static void copyData(PairNodes.Part part, long from, long end, FileChannel file) throws IOException {
+        for (long at = from; at < end; ) {
+            for (Extent extent : part.edge().extents(at, end - at)) {
+                if (extent.kind() == Extent.Kind.DATA) {
+                    copy(part, extent.offset(), extent.end(), file);
+                }
+                at = extent.end();
+            }
+        }
     }
 
     private static void copy(PairNodes.Part part, long from, long end, FileChannel file) throws IOException {

@@ -18,6 +18,8 @@ import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.primary.VerifyRequest;
+import dev.lockstep.colo.primary.VerifyStep;
 import dev.lockstep.colo.store.DiskMarks;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.colo.volume.VhostUserSocket;
@@ -271,8 +273,15 @@ public final class ReplicaNode implements Side {
 
     @Override
     public Verified verify(long offset, boolean repair) throws IOException {
+        return verify(VerifyRequest.of(offset, repair)).verified();
+    }
+
+    /// Runs one step of a verification.
+    ///
+    /// @hidden
+    public VerifyStep verify(VerifyRequest request) throws IOException {
         awaitRunningPair();
-        return primary().verify(offset, repair);
+        return primary().verify(request);
     }
 
     @Override

@@ -49,6 +49,13 @@ final class AttachedPeer {
         }
     }
 
+    /// Forgets the peer's [BlockChecksums], which are about to be closed.
+    void clearChecksums(Gate closing) {
+        if (closing.equals(checksums)) {
+            checksums = null;
+        }
+    }
+
     /// Marks the peer as lost after a failed request. Only the first failure is reported to the
     /// listener.
     void lose(PairListener.Failure failure, PairListener listener) {

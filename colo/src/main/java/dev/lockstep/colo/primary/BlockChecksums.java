@@ -20,7 +20,7 @@ import java.util.List;
 import java.util.Set;
 
 /// A read-only device that holds the SHA-256 of each 4 KiB block of a disk, computed when it is read. A secondary
-/// exports it beside its target, so that a resync sends only the blocks that differ.
+/// exports it beside its target, so that a resync or a verification sends only the blocks that differ.
 ///
 /// The checksum of a block that cannot be read is 32 zero bytes. It matches nothing, so the resync rewrites the block.
 ///
@@ -30,8 +30,8 @@ public final class BlockChecksums implements BlockDevice {
     /// needs another name.
     public static final String EXPORT_SUFFIX = "/sha256-4k";
 
-    private static final int BLOCK_BYTES = 4096;
-    private static final int CHECKSUM_BYTES = 32;
+    static final int BLOCK_BYTES = 4096;
+    static final int CHECKSUM_BYTES = 32;
     private static final byte[] OF_ZEROES = newDigest().digest(new byte[BLOCK_BYTES]);
 
     private final BlockDevice disk;
@@ -84,7 +84,7 @@ public final class BlockChecksums implements BlockDevice {
     }
 
     /// Appends the checksums of whole blocks that begin at index 0.
-    private static void compute(ByteBuffer blocks, ByteBuffer checksums) {
+    static void compute(ByteBuffer blocks, ByteBuffer checksums) {
         MessageDigest digest = newDigest();
         for (int at = 0; at < blocks.limit(); at += BLOCK_BYTES) {
             if (Zeroes.fill(blocks, at, BLOCK_BYTES)) {
@@ -132,11 +132,23 @@ public final class BlockChecksums implements BlockDevice {
                 if (tryRead(at, data.clear().limit(blocks * BLOCK_BYTES))) {
                     compute(data, target);
                 } else {
-                    target.put(new byte[blocks * CHECKSUM_BYTES]);
+                    readEach(at, blocks, target);
                 }
             }
         } finally {
             CopyBuffers.giveBack(data);
+        }
+    }
+
+    /// Reads blocks one by one, so that a bad sector costs only its own block.
+    private void readEach(long offset, int blocks, ByteBuffer checksums) throws BlockException {
+        ByteBuffer data = ByteBuffer.allocate(BLOCK_BYTES);
+        for (long block = 0; block < blocks; block++) {
+            if (tryRead(offset + block * BLOCK_BYTES, data)) {
+                compute(data, checksums);
+            } else {
+                checksums.put(new byte[CHECKSUM_BYTES]);
+            }
         }
     }
 

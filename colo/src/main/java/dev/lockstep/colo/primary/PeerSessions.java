@@ -178,26 +178,33 @@ final class PeerSessions {
     }
 
     private Event outcome(AttachedPeer peer, ResyncTask resync) {
-        Optional<RemoteDevice> checksums = Optional.empty();
+        Runnable closeChecksums = () -> {};
         try {
-            checksums = pair.outOfSync().tracking().needsChecksums() ? openChecksums(peer) : Optional.empty();
-            checksums.map(Gate::new).ifPresent(peer::setChecksums);
+            if (pair.outOfSync().tracking().needsChecksums()) {
+                closeChecksums = openChecksums(peer);
+            }
             resync.run();
             return new Event.Copied(peer.session);
         } catch (BlockException | RuntimeException | Error e) {
             return new Event.RemoteFailed(Optional.of(peer.session), "the resync was interrupted: " + reason(e));
         } finally {
-            checksums.ifPresent(RemoteDevice::close);
+            closeChecksums.run();
         }
     }
 
-    /// Returns nothing if the peer offers no checksums, as earlier releases do not.
-    private Optional<RemoteDevice> openChecksums(AttachedPeer peer) {
+    /// Opens a peer's checksums, unless it offers none, as earlier releases do not. Returns the task that closes them.
+    Runnable openChecksums(AttachedPeer peer) {
         try {
-            return Optional.of(RemoteDevice.open(options(peer.member, peer.session + BlockChecksums.EXPORT_SUFFIX)));
+            RemoteDevice device = RemoteDevice.open(options(peer.member, peer.session + BlockChecksums.EXPORT_SUFFIX));
+            Gate checksums = new Gate(device);
+            peer.setChecksums(checksums);
+            return () -> {
+                peer.clearChecksums(checksums);
+                device.close();
+            };
         } catch (BlockException e) {
-            LOG.debug("the resync copies without comparing checksums: {}", reason(e));
-            return Optional.empty();
+            LOG.debug("the data is sent without comparing checksums: {}", reason(e));
+            return () -> {};
         }
     }
 

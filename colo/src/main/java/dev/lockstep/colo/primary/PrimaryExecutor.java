@@ -14,7 +14,6 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
-import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -86,7 +85,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         this.reports = reports;
         pair = new PairDevice(disk, new Failures());
         sessions = new PeerSessions(pair, nodes, peers, settings, post);
-        verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), reports);
+        verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), sessions::openChecksums, reports);
         clearing = new Periodic("colo-clear-marks", clearPause(settings), () -> {
             clearIdleMarks();
             return clearPause(settings);
@@ -131,8 +130,8 @@ public final class PrimaryExecutor implements AutoCloseable {
     }
 
     /// Compares the in-sync copies from an offset on, for about a second. See [Side#verify].
-    public Side.Verified verify(long offset, boolean repair) throws BlockException {
-        return verifier.verify(offset, repair);
+    public VerifyStep verify(VerifyRequest request) throws BlockException {
+        return verifier.verify(request);
     }
 
     /// Returns the result of this primary's last verification of the whole disk, requested or in the background.
@@ -161,8 +160,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         pair.permit(node.acknowledgement());
         mode = node.mode();
         pair.diskFailed = node.diskState() == DiskState.FAILED;
-        verifier.setVoter(
-                node.membership().filter(it -> it.members().size() > 2).map(Membership::primary));
+        verifier.setMembership(node.membership());
         for (AttachedPeer peer : pair.peers()) {
             sessions.rename(peer, node.sessions().getOrDefault(peer.session, peer.member));
             pair.setInSync(peer, node.isInSync(peer.session));

@@ -60,7 +60,6 @@ final class ResyncIo {
     /// Writes parts of a buffer to the peer, all at once.
     private static void send(Gate peer, long offset, ByteBuffer bytes, List<Side.Range> parts) throws BlockException {
         List<Pending> started = new ArrayList<>();
-        BlockException failure = null;
         try {
             for (Side.Range part : parts) {
                 ByteBuffer data = bytes.slice((int) (part.offset() - offset), (int) part.length());
@@ -69,10 +68,15 @@ final class ResyncIo {
                                 ? peer.startZero(part.offset(), part.length(), WriteFlag.UNMAP)
                                 : peer.startWrite(part.offset(), data, WriteFlag.NONE));
             }
-        } catch (BlockException e) {
-            failure = e;
+        } finally {
+            awaitAll(started);
         }
-        for (Pending request : started) {
+    }
+
+    /// Waits for all requests, and throws the last failure.
+    static void awaitAll(List<Pending> requests) throws BlockException {
+        BlockException failure = null;
+        for (Pending request : requests) {
             try {
                 request.await();
             } catch (BlockException e) {
@@ -90,12 +94,16 @@ final class ResyncIo {
         ClusterBitmap marked = outOfSync.tracking().all();
         ByteBuffer ours = CopyBuffers.allocate(COPY_BACK_CLUSTERS * OutOfSyncTracker.CLUSTER_BYTES);
         ByteBuffer theirs = CopyBuffers.allocate(ours.capacity());
+        long size = local.size();
+        List<ExtentCursor> maps =
+                List.of(new ExtentCursor(local::extents, size), new ExtentCursor(replica.gate::extents, size));
         long first = marked.nextSet(0);
         while (first < marked.size()) {
-            long end = Math.min(marked.nextClear(first), first + COPY_BACK_CLUSTERS);
             long offset = first * OutOfSyncTracker.CLUSTER_BYTES;
-            int length = (int) (Math.min(local.size(), end * OutOfSyncTracker.CLUSTER_BYTES) - offset);
-            if (!areBothZeroes(offset, length)) {
+            long end = ExtentCursor.holeEnd(maps, offset) / OutOfSyncTracker.CLUSTER_BYTES;
+            if (end == first) {
+                end = marked.nextClear(first, Math.min(marked.size(), first + COPY_BACK_CLUSTERS));
+                int length = (int) (Math.min(size, end * OutOfSyncTracker.CLUSTER_BYTES) - offset);
                 local.read(offset, ours.clear().limit(length));
                 replica.gate.read(offset, theirs.clear().limit(length));
                 if (!ours.flip().equals(theirs.flip())) {
@@ -132,13 +140,6 @@ final class ResyncIo {
         List<Extent> extents = new ArrayList<>();
         onPeer(offset, length, peer -> extents.addAll(peer.extents(offset, length)));
         return extents;
-    }
-
-    /// Whether neither disk has data in a range.
-    boolean areBothZeroes(long offset, long length) throws BlockException {
-        try (var _ = ranges.shared(offset, length)) {
-            return readsAsZeroes(local, offset, length) && readsAsZeroes(replica.gate, offset, length);
-        }
     }
 
     /// Overwrites a range on the peer. The caller has locked and marked it.

@@ -14,9 +14,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Status;
 import java.nio.ByteBuffer;
 import java.time.Duration;
-import java.util.ArrayDeque;
 import java.util.BitSet;
-import java.util.Deque;
 import java.util.Optional;
 import java.util.concurrent.atomic.LongAdder;
 
@@ -41,9 +39,6 @@ final class ResyncTask {
     /// How much is zeroed in one request: a guest's write may wait for it.
     private static final int ZERO_BYTES = 16 << 20;
 
-    /// How much of the peer's allocation map is requested at once.
-    private static final int QUERY_BYTES = 1 << 30;
-
     private static final CopyOptions OPTIONS =
             new CopyOptions(STEP_BYTES, ResyncThrottle.STEPS_MAX, 0, 1, true, false, false, true, true);
 
@@ -54,7 +49,7 @@ final class ResyncTask {
     private final ResyncThrottle throttle = new ResyncThrottle();
     private final DeviceCopy copy;
     private final LongAdder done = new LongAdder();
-    private final Deque<Extent> peerExtents = new ArrayDeque<>();
+    private final ExtentCursor peerExtents;
 
     /// The clusters ahead of the steps in which the peer has data to compare.
     private final ClusterBitmap onPeer;
@@ -82,6 +77,7 @@ final class ResyncTask {
         this.pair = pair;
         this.replica = replica;
         io = pair.resyncIo(replica);
+        peerExtents = new ExtentCursor(io::peerExtents, pair.size());
         replica.throttle = throttle;
         Gate source = new Gate(new Selection(new Gate(new Steps()), this::part));
         copy = new DeviceCopy(source, new Zeroes(), pair.size(), OPTIONS);
@@ -181,7 +177,7 @@ final class ResyncTask {
             }
             return part;
         }
-        Extent theirs = peerExtent(extent.offset());
+        Extent theirs = peerExtents.at(extent.offset());
         long length = Math.min(part.length(), theirs.end() - extent.offset());
         if (theirs.kind() != Extent.Kind.DATA) {
             done.add(length);
@@ -191,7 +187,7 @@ final class ResyncTask {
 
     private void findPeerData(long from, long to) throws BlockException {
         for (long at = from; at < to; ) {
-            Extent theirs = peerExtent(at);
+            Extent theirs = peerExtents.at(at);
             long end = Math.min(to, theirs.end());
             if (theirs.kind() == Extent.Kind.DATA) {
                 OutOfSyncTracker.add(onPeer, at, end - at);
@@ -203,18 +199,6 @@ final class ResyncTask {
     private void copy(long offset, ByteBuffer buffer) throws BlockException {
         long end = Math.ceilDiv(offset + buffer.remaining(), OutOfSyncTracker.CLUSTER_BYTES);
         io.copy(offset, buffer, !onPeer.noneSet(offset / OutOfSyncTracker.CLUSTER_BYTES, end));
-    }
-
-    /// Returns the peer's extent that contains an offset. One query serves many scattered ranges.
-    private Extent peerExtent(long offset) throws BlockException {
-        while (!peerExtents.isEmpty() && peerExtents.getFirst().end() <= offset) {
-            peerExtents.removeFirst();
-        }
-        if (peerExtents.isEmpty() || peerExtents.getFirst().offset() > offset) {
-            peerExtents.clear();
-            peerExtents.addAll(io.peerExtents(offset, Math.min(QUERY_BYTES, pair.size() - offset)));
-        }
-        return peerExtents.getFirst();
     }
 
     /// The copy's source. Each read also writes to the peer, under one lock.

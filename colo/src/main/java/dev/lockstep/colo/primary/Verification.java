@@ -1,9 +1,12 @@
 package dev.lockstep.colo.primary;
 
+import static dev.lockstep.colo.primary.BlockChecksums.BLOCK_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.ReadVote;
 import dev.lockstep.colo.Side;
 import java.nio.ByteBuffer;
@@ -15,147 +18,166 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
-/// Compares the primary's disk with those of its in-sync peers while the guest runs, for about a second at a time.
+/// Compares the primary's disk with those of its in-sync peers while the guest runs, for about a second.
 ///
-/// With more than two members the copies vote on each block, and a repair rewrites the minority. Otherwise the
-/// primary's copy is taken to be right. Copy 0 is the primary's, and the peers' follow.
+/// The readable copies vote on each block, so that damage to two copies in one piece still leaves a majority. A repair
+/// rewrites the others. Copy 0 is the primary's, and the peers' follow.
+///
+/// Ranges that are holes on all disks are skipped. That needs no lock, because a write of the guest reaches them all.
 final class Verification {
-    /// The unit in which ranges that are holes on all disks are skipped.
-    static final long SPAN_BYTES = 16 << 20;
-
-    /// The unit of comparison. A guest's write to it waits meanwhile.
-    private static final int PIECE_BYTES = 1 << 20;
-
-    /// The unit of a vote, so that damage to two copies in one piece still leaves a majority.
-    private static final int BLOCK_BYTES = 4096;
-
     /// A run ends after the piece in which it reaches this many ranges, which bounds its result.
     private static final int RANGES_MAX = 1024;
 
     private static final long DURATION_NANOS = TimeUnit.SECONDS.toNanos(1);
+    private static final int NONE = -1;
 
     private final PairDevice pair;
+    private final Gate local;
     private final List<AttachedPeer> peers;
     private final Optional<String> voter;
-    private final boolean repair;
-    private final List<ByteBuffer> buffers = new ArrayList<>();
+    private final VerifyRequest request;
+    private final PieceCopies piece;
     private final List<Side.Range> differing = new ArrayList<>();
     private final List<Side.Vote> votes = new ArrayList<>();
 
-    /// @param voter the primary's member name if the copies vote
-    /// @param repair whether to rewrite the copies that are wrong
-    Verification(PairDevice pair, Optional<String> voter, boolean repair) {
-        this.pair = pair;
-        this.peers = pair.peersInSync();
-        this.voter = voter;
-        this.repair = repair;
-    }
+    /// The copy that is right where there is no majority, or [#NONE].
+    private final int preferred;
 
-    /// Compares from an offset on.
+    private long repairedBytes;
+    private long differingBytes;
+
+    /// The outcome for a block.
     ///
-    /// @param spansMax how many spans that hold data to compare at most
-    Side.Verified run(long from, int spansMax) throws BlockException {
-        if (peers.isEmpty() || from < 0) {
+    /// @param right the copy to keep, or [#NONE]
+    /// @param wrong the copies that differ from it
+    private record Verdict(int right, List<Integer> wrong) {}
+
+    /// @param local the edge through which the primary's disk is repaired
+    /// @param voter the primary's member name if the result lists votes. Otherwise it lists whole pieces, and the
+    ///     primary's copy is preferred
+    Verification(PairDevice pair, Gate local, List<AttachedPeer> peers, Optional<String> voter, VerifyRequest request)
+            throws BlockException {
+        this.pair = pair;
+        this.local = local;
+        this.peers = peers;
+        this.voter = voter;
+        this.request = request;
+        piece = new PieceCopies(pair.localCopy, peers);
+        if (peers.isEmpty() || request.offset() < 0) {
             throw new BlockException(
                     Kind.INVALID,
                     "cannot compare the disks: this needs "
                             + (voter.isEmpty() ? "a running pair" : "another member that is in sync"));
         }
-        long began = System.nanoTime();
-        long at = from;
-        int spans = 0;
-        while (at < pair.size()
-                && spans < spansMax
-                && differing.size() < RANGES_MAX
-                && System.nanoTime() - began < DURATION_NANOS) {
-            long end = Math.min(pair.size(), at + SPAN_BYTES);
-            if (areAllZeroes(at, end - at)) {
-                at = end;
-                continue;
-            }
-            spans++;
-            while (at < end && differing.size() < RANGES_MAX) {
-                int length = (int) Math.min(PIECE_BYTES, end - at);
-                compare(at, length);
-                at += length;
-            }
-        }
-        return new Side.Verified(at, pair.size(), differing, votes);
+        preferred = voter.isEmpty()
+                ? 0
+                : request.preferred().isEmpty()
+                        ? NONE
+                        : copyOf(request.preferred().get());
     }
 
-    private boolean areAllZeroes(long offset, long length) throws BlockException {
-        for (AttachedPeer peer : peers) {
-            if (!pair.resyncIo(peer).areBothZeroes(offset, length)) {
-                return false;
-            }
+    private int copyOf(String member) throws BlockException {
+        List<String> members =
+                IntStream.rangeClosed(0, peers.size()).mapToObj(this::member).toList();
+        if (!members.contains(member)) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "cannot prefer the copy on '%s': it is not in sync; choose one of %s"
+                            .formatted(member, String.join(", ", members)));
         }
-        return true;
-    }
-
-    private void compare(long offset, int length) throws BlockException {
-        RangeLock ranges = pair.outOfSync().ranges;
-        try (var _ = repair ? ranges.exclusive(offset, length) : ranges.shared(offset, length)) {
-            List<@Nullable ByteBuffer> copies = read(offset, length);
-            if (ReadVote.winner(copies, copies.size()) >= 0) {
-                return;
-            }
-            if (voter.isEmpty()) {
-                differing.add(new Side.Range(offset, length));
-                // An unreadable copy of two is the wrong one.
-                int right = copies.getFirst() == null ? 1 : 0;
-                repair(offset, copies, right, List.of(1 - right));
-                return;
-            }
-            for (int at = 0; at < length; at += BLOCK_BYTES) {
-                List<@Nullable ByteBuffer> blocks = new ArrayList<>();
-                for (ByteBuffer copy : copies) {
-                    blocks.add(copy == null ? null : copy.slice(at, Math.min(BLOCK_BYTES, length - at)));
-                }
-                vote(offset + at, Math.min(BLOCK_BYTES, length - at), blocks);
-            }
-        }
-    }
-
-    /// Returns each copy of a range. The primary's is null if it cannot be read. A read error of a peer is thrown, and
-    /// does not detach it.
-    private List<@Nullable ByteBuffer> read(long offset, int length) throws BlockException {
-        while (buffers.size() <= peers.size()) {
-            // On the heap, because a background pass would use up direct memory long before a collection.
-            buffers.add(ByteBuffer.allocate(PIECE_BYTES));
-        }
-        List<@Nullable ByteBuffer> copies = new ArrayList<>();
-        ByteBuffer ours = buffers.getFirst().slice(0, length);
-        copies.add(pair.localCopy.tryRead(offset, ours.duplicate()) == null ? ours : null);
-        for (AttachedPeer peer : peers) {
-            ByteBuffer theirs = buffers.get(copies.size()).slice(0, length);
-            peer.gate.read(offset, theirs.duplicate());
-            copies.add(theirs);
-        }
-        return copies;
-    }
-
-    private void vote(long offset, int length, List<@Nullable ByteBuffer> blocks) throws BlockException {
-        int winner = ReadVote.winner(blocks, blocks.size() / 2 + 1);
-        if (winner < 0) {
-            add(new Side.Vote(offset, length, false, List.of()));
-            return;
-        }
-        List<Integer> minority = IntStream.range(0, blocks.size())
-                .filter(copy -> !Objects.equals(blocks.get(copy), blocks.get(winner)))
-                .boxed()
-                .toList();
-        if (!minority.isEmpty()) {
-            add(new Side.Vote(
-                    offset,
-                    length,
-                    true,
-                    minority.stream().map(this::member).sorted().toList()));
-            repair(offset, blocks, winner, minority);
-        }
+        return members.indexOf(member);
     }
 
     private String member(int copy) {
         return copy == 0 ? voter.orElseThrow() : peers.get(copy - 1).member;
+    }
+
+    /// Runs the step. Call it once, and flush the disks after a repair.
+    VerifyStep run() throws BlockException {
+        long size = pair.size();
+        List<ExtentCursor> maps = new ArrayList<>(List.of(new ExtentCursor(pair::extents, size)));
+        peers.forEach(peer -> maps.add(new ExtentCursor(peer.gate::extents, size)));
+        int unit = voter.isEmpty() ? PieceCopies.BYTES_MAX : BLOCK_BYTES;
+        long began = System.nanoTime();
+        long dataBytes = 0;
+        long at = request.offset();
+        while (at < size
+                && dataBytes < request.dataBytesMax()
+                && differing.size() < RANGES_MAX
+                && (at == request.offset() || System.nanoTime() - began < DURATION_NANOS)) {
+            long end = Math.min(size, ExtentCursor.holeEnd(maps, at));
+            if (end == at) {
+                long from = at / unit * unit;
+                // Small extents that lie close together share a piece.
+                long step = Math.max(unit, OutOfSyncTracker.CLUSTER_BYTES);
+                long dataEnd = Math.ceilDiv(ExtentCursor.dataEnd(maps, at), step) * step;
+                end = Math.min(size, Math.min(dataEnd, from + PieceCopies.BYTES_MAX));
+                compare(from, (int) (end - from));
+                dataBytes += end - from;
+            }
+            at = end;
+        }
+        return new VerifyStep(new Side.Verified(at, size, differing, votes), dataBytes, repairedBytes, differingBytes);
+    }
+
+    /// The lock keeps the guest's writes away from the first read to the last rewrite.
+    private void compare(long offset, int length) throws BlockException {
+        RangeLock ranges = pair.outOfSync().ranges;
+        try (var _ = request.repair() ? ranges.exclusive(offset, length) : ranges.shared(offset, length)) {
+            if (piece.read(offset, length)) {
+                return;
+            }
+            List<Verdict> verdicts = IntStream.range(0, piece.blocks())
+                    .mapToObj(block -> vote(piece.block(block)))
+                    .toList();
+            long unrepaired = 0;
+            for (int from = 0, to = 1; from < verdicts.size(); to++) {
+                if (to == verdicts.size() || !verdicts.get(to).equals(verdicts.get(from))) {
+                    unrepaired += apply(verdicts.get(from), from, to);
+                    from = to;
+                }
+            }
+            if (voter.isEmpty()) {
+                differing.add(new Side.Range(offset, length));
+            }
+            differingBytes += voter.isEmpty() && unrepaired > 0 ? length : unrepaired;
+        }
+    }
+
+    private Verdict vote(List<@Nullable ByteBuffer> blocks) {
+        int readable = (int) blocks.stream().filter(Objects::nonNull).count();
+        int winner = ReadVote.winner(blocks, readable / 2 + 1);
+        int right = winner < 0 && preferred != NONE && blocks.get(preferred) != null ? preferred : winner;
+        return right < 0
+                ? new Verdict(NONE, List.of())
+                : new Verdict(
+                        right,
+                        IntStream.range(0, blocks.size())
+                                .filter(copy -> !Objects.equals(blocks.get(copy), blocks.get(right)))
+                                .boxed()
+                                .toList());
+    }
+
+    /// Records the verdict on some blocks of the piece, and repairs them if that is requested and possible.
+    ///
+    /// @return how many bytes still differ
+    private int apply(Verdict verdict, int from, int to) throws BlockException {
+        boolean decided = verdict.right() != NONE;
+        if (decided && verdict.wrong().isEmpty()) {
+            return 0;
+        }
+        int length = piece.slice(0, from, to).remaining();
+        if (voter.isPresent()) {
+            List<String> minority =
+                    verdict.wrong().stream().map(this::member).sorted().toList();
+            add(new Side.Vote(piece.offset(from), length, decided, minority));
+        }
+        if (!decided || !request.repair()) {
+            return length;
+        }
+        rewrite(piece.offset(from), piece.slice(verdict.right(), from, to), verdict.wrong());
+        repairedBytes += length;
+        return 0;
     }
 
     /// Adds a vote, or extends the previous one if it ends there with the same outcome.
@@ -174,18 +196,12 @@ final class Verification {
         differing.add(new Side.Range(from, length));
     }
 
-    /// Overwrites some copies with the right one, if this is a repair.
-    private void repair(long offset, List<@Nullable ByteBuffer> copies, int right, List<Integer> wrong)
-            throws BlockException {
-        if (!repair) {
-            return;
-        }
-        ByteBuffer content = Objects.requireNonNull(copies.get(right));
+    private void rewrite(long offset, ByteBuffer content, List<Integer> copies) throws BlockException {
         pair.outOfSync().begin(offset, content.remaining());
         try {
-            for (int copy : wrong) {
+            for (int copy : copies) {
                 if (copy == 0) {
-                    pair.localCopy.gate.write(offset, content.duplicate(), WriteFlag.NONE);
+                    local.write(offset, content.duplicate(), WriteFlag.NONE);
                 } else {
                     pair.resyncIo(peers.get(copy - 1)).overwrite(offset, content.duplicate());
                 }

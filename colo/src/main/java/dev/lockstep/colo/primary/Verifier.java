@@ -1,16 +1,21 @@
 package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.machine.Membership;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -21,7 +26,9 @@ import org.slf4j.LoggerFactory;
 final class Verifier {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
-    /// The pause of a background pass after each [Verification#SPAN_BYTES] of data.
+    private static final long SPAN_BYTES = 16 << 20;
+
+    /// The pause of a background pass after each [#SPAN_BYTES] of data.
     private static final Duration SPAN_PAUSE = Duration.ofMillis(500);
 
     private static final Duration RETRY_PAUSE = Duration.ofSeconds(10);
@@ -33,13 +40,21 @@ final class Verifier {
     private final PairDevice pair;
     private final String quorum;
     private final Consumer<QuorumEvent> reports;
+    private final Function<AttachedPeer, Runnable> openChecksums;
+
+    /// The edge of the repairs to the primary's disk, which must end before the node takes another role.
+    private final Gate repairs;
+
+    /// Admits one step at a time, because a peer has one connection for checksums.
+    private final Semaphore stepping = new Semaphore(1, true);
+
     private final AtomicReference<Pass> requested = new AtomicReference<>(Pass.NEW);
     private final @Nullable Periodic background;
 
     /// Used only by the background thread.
     private Pass scheduled = Pass.NEW;
 
-    private volatile Optional<String> voter = Optional.empty();
+    private volatile Optional<Membership> membership = Optional.empty();
     private volatile @Nullable VerifyResult last;
 
     /// A pass over the disk from its start up to an offset.
@@ -49,7 +64,15 @@ final class Verifier {
 
     /// @param quorum the name of the device's node
     /// @param interval the pause between background passes; null for none
-    Verifier(PairDevice pair, String quorum, @Nullable Duration interval, Consumer<QuorumEvent> reports) {
+    /// @param openChecksums opens a peer's checksums, and returns the task that closes them
+    Verifier(
+            PairDevice pair,
+            String quorum,
+            @Nullable Duration interval,
+            Function<AttachedPeer, Runnable> openChecksums,
+            Consumer<QuorumEvent> reports) {
+        this.openChecksums = openChecksums;
+        this.repairs = new Gate(pair.localCopy.gate);
         this.pair = pair;
         this.quorum = quorum;
         this.reports = reports;
@@ -62,9 +85,9 @@ final class Verifier {
         return Collections.min(List.of(one, other));
     }
 
-    /// Sets the primary's member name if the copies vote, or none if the primary's copy is taken to be right.
-    void setVoter(Optional<String> voter) {
-        this.voter = voter;
+    /// Sets the membership record; none for a pair.
+    void setMembership(Optional<Membership> membership) {
+        this.membership = membership;
     }
 
     /// Returns the result of the last pass that covered the whole disk.
@@ -72,27 +95,23 @@ final class Verifier {
         return Optional.ofNullable(last);
     }
 
-    /// Compares from an offset on, for about a second. Consecutive calls from offset 0 make up a pass.
-    Side.Verified verify(long offset, boolean repair) throws BlockException {
-        Side.Verified verified = compare(offset, repair, Integer.MAX_VALUE);
-        if (repair && !verified.differing().isEmpty()) {
-            for (AttachedPeer peer : pair.peersInSync()) {
-                pair.flushWith(peer);
-            }
+    /// Runs one step. Consecutive steps from offset 0 make up a pass.
+    VerifyStep verify(VerifyRequest request) throws BlockException {
+        VerifyStep step = compare(request);
+        Pass before = request.offset() == 0 ? Pass.NEW : requested.get();
+        if (before.endBytes == request.offset()) {
+            requested.set(extend(before, step));
         }
-        Pass before = offset == 0 ? Pass.NEW : requested.get();
-        if (before.endBytes == offset) {
-            requested.set(extend(before, verified, repair));
-        }
-        return verified;
+        return step;
     }
 
     private Duration continuePass(Duration interval) {
         try {
-            Side.Verified verified = compare(scheduled.endBytes, false, 1);
-            long differing = scheduled.differingBytes + unrepairedBytes(verified, false);
-            scheduled = extend(scheduled, verified, false);
-            if (verified.endBytes() < verified.diskBytes()) {
+            VerifyStep step =
+                    compare(new VerifyRequest(scheduled.endBytes, false, false, Optional.empty(), SPAN_BYTES));
+            long differing = scheduled.differingBytes + step.differingBytes();
+            scheduled = extend(scheduled, step);
+            if (step.verified().endBytes() < step.verified().diskBytes()) {
                 return SPAN_PAUSE;
             }
             if (differing > 0) {
@@ -109,8 +128,9 @@ final class Verifier {
     }
 
     /// Adds a result to a pass. A complete pass is published, and a new one is returned.
-    private Pass extend(Pass pass, Side.Verified verified, boolean repaired) {
-        long differing = pass.differingBytes + unrepairedBytes(verified, repaired);
+    private Pass extend(Pass pass, VerifyStep step) {
+        Side.Verified verified = step.verified();
+        long differing = pass.differingBytes + step.differingBytes();
         if (verified.endBytes() < verified.diskBytes()) {
             return new Pass(verified.endBytes(), differing);
         }
@@ -118,19 +138,33 @@ final class Verifier {
         return Pass.NEW;
     }
 
-    private static long unrepairedBytes(Side.Verified verified, boolean repaired) {
-        return repaired
-                ? verified.votes().stream()
-                        .filter(vote -> !vote.majority())
-                        .mapToLong(Side.Vote::length)
-                        .sum()
-                : verified.differing().stream().mapToLong(Side.Range::length).sum();
+    private VerifyStep compare(VerifyRequest request) throws BlockException {
+        Optional<Membership> members = membership;
+        Optional<String> self = members.filter(
+                        it -> request.alwaysVotes() || it.members().size() > 2)
+                .map(Membership::primary);
+        List<Runnable> closing = new ArrayList<>();
+        stepping.acquireUninterruptibly();
+        try {
+            List<AttachedPeer> peers = pair.peersInSync();
+            Verification verification = new Verification(pair, repairs, peers, self, request);
+            members.ifPresent(_ -> peers.forEach(peer -> closing.add(openChecksums.apply(peer))));
+            VerifyStep step = verification.run();
+            if (step.repairedBytes() > 0) {
+                for (AttachedPeer peer : peers) {
+                    pair.flushWith(peer);
+                }
+            }
+            report(step.verified().votes(), self);
+            return step;
+        } finally {
+            closing.forEach(Runnable::run);
+            stepping.release();
+        }
     }
 
-    private Side.Verified compare(long offset, boolean repair, int spansMax) throws BlockException {
-        Optional<String> self = voter;
-        Side.Verified verified = new Verification(pair, self, repair).run(offset, spansMax);
-        for (Side.Vote vote : verified.votes()) {
+    private void report(List<Side.Vote> votes, Optional<String> self) {
+        for (Side.Vote vote : votes) {
             if (!vote.majority()) {
                 reports.accept(new QuorumEvent.Failure(quorum, vote.offset(), vote.length()));
             }
@@ -140,11 +174,12 @@ final class Verifier {
                         QuorumEvent.Operation.READ, null, node, vote.offset(), vote.length()));
             }
         }
-        return verified;
     }
 
-    /// Ends the background passes. It does not block.
+    /// Ends the background passes, and waits for a repair that is being written to the primary's disk.
     void stop() {
+        repairs.fail(new BlockException(BlockException.Kind.GONE, "this node is no longer the primary"));
+        repairs.drain();
         if (background != null) {
             background.stop();
         }

@@ -12,13 +12,20 @@ import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -49,9 +56,29 @@ class MemberRepairTest {
         return volume.a.bytes();
     }
 
+    private static Optional<Membership> membership(String... names) {
+        List<Member> members = Stream.of(names)
+                .map(name -> new Member(name, name + ":1", name + ":2"))
+                .toList();
+        return Optional.of(new Membership(1, "a", members, Set.of(names), Set.of(), 0, Set.of()));
+    }
+
+    /// Returns the verifier of a volume that has lost the member c.
+    private Verifier verifierOfTwo() {
+        volume.device.detach(volume.device.peers().getLast());
+        Peers.require(volume.device, volume.device.peers().getFirst());
+        Verifier verifier = verifier();
+        verifier.setMembership(membership("a", "b"));
+        return verifier;
+    }
+
+    private static VerifyStep scrub(Verifier verifier) throws BlockException {
+        return verifier.verify(VerifyRequest.scrub(0, Long.MAX_VALUE));
+    }
+
     private Verifier verifier() {
-        Verifier verifier = new Verifier(volume.device, "vm", null, events::add);
-        verifier.setVoter(Optional.of("a"));
+        Verifier verifier = new Verifier(volume.device, "vm", null, _ -> () -> {}, events::add);
+        verifier.setMembership(membership("a", "b", "c"));
         return verifier;
     }
 
@@ -65,7 +92,8 @@ class MemberRepairTest {
                 new Side.Vote(3 * BLOCK, BLOCK, true, List.of("c")));
         Verifier verifier = verifier();
 
-        assertEquals(expected, verifier.verify(0, false).votes());
+        assertEquals(
+                expected, verifier.verify(VerifyRequest.of(0, false)).verified().votes());
         assertEquals(3 * BLOCK, verifier.last().orElseThrow().differingBytes());
         assertEquals(
                 List.of(
@@ -73,7 +101,8 @@ class MemberRepairTest {
                         new QuorumEvent.ReportBad(QuorumEvent.Operation.READ, null, "remote-c", 3 * BLOCK, BLOCK)),
                 events);
 
-        assertEquals(expected, verifier.verify(0, true).votes());
+        assertEquals(
+                expected, verifier.verify(VerifyRequest.of(0, true)).verified().votes());
         assertEquals(0, verifier.last().orElseThrow().differingBytes());
         assertArrayEquals(right, volume.a.bytes());
         assertArrayEquals(right, volume.c.bytes());
@@ -88,23 +117,107 @@ class MemberRepairTest {
         List<Side.Vote> undecided = List.of(new Side.Vote(0, BLOCK, false, List.of()));
         Verifier verifier = verifier();
 
-        assertEquals(undecided, verifier.verify(0, true).votes());
+        assertEquals(
+                undecided, verifier.verify(VerifyRequest.of(0, true)).verified().votes());
         assertEquals(List.of(new QuorumEvent.Failure("vm", 0, BLOCK)), events);
         assertEquals(BLOCK, verifier.last().orElseThrow().differingBytes());
 
         volume.device.detach(volume.device.peers().getLast());
-        assertEquals(undecided, verifier.verify(0, true).votes(), "two of three members");
+        assertEquals(
+                undecided, verifier.verify(VerifyRequest.of(0, true)).verified().votes(), "two of three members");
         assertArrayEquals(onPrimary, volume.a.bytes());
         assertArrayEquals(onB, volume.b.bytes());
+    }
+
+    @Test
+    void a_scrub_of_two_copies_does_not_guess_and_a_preferred_copy_decides() throws BlockException {
+        byte[] right = fill();
+        Verifier verifier = verifierOfTwo();
+        volume.a.scribble(BLOCK, BLOCK);
+
+        VerifyStep step = scrub(verifier);
+        assertEquals(BLOCK, step.differingBytes());
+        assertEquals(0, step.repairedBytes());
+        assertArrayEquals(right, volume.b.bytes());
+
+        assertThrows(BlockException.class, () -> verifier.verify(VerifyRequest.preferring(0, "c")));
+        assertEquals(BLOCK, verifier.verify(VerifyRequest.preferring(0, "b")).repairedBytes());
+        assertArrayEquals(right, volume.a.bytes());
+    }
+
+    @Test
+    void a_preferred_copy_does_not_overrule_a_majority() throws BlockException {
+        byte[] right = fill();
+        volume.b.scribble(0, BLOCK);
+        assertEquals(BLOCK, verifier().verify(VerifyRequest.preferring(0, "b")).repairedBytes());
+        assertArrayEquals(right, volume.b.bytes());
+    }
+
+    @Test
+    void a_scrub_of_two_copies_rewrites_the_unreadable_blocks_of_each_from_the_other() throws BlockException {
+        byte[] right = fill();
+        Verifier verifier = verifierOfTwo();
+        volume.a.scribble(BLOCK, BLOCK);
+        volume.a.faults.add(Fault.error(Kind.IO).on(Operation.READ).in(BLOCK, 512));
+        volume.b.scribble(2 * BLOCK, BLOCK);
+        volume.b.faults.add(Fault.error(Kind.IO).on(Operation.READ).in(2 * BLOCK, 512));
+
+        assertEquals(
+                List.of(
+                        new Side.Vote(BLOCK, BLOCK, true, List.of("a")),
+                        new Side.Vote(2 * BLOCK, BLOCK, true, List.of("b"))),
+                scrub(verifier).verified().votes());
+        assertArrayEquals(right, volume.a.bytes());
+        assertArrayEquals(right, volume.b.bytes());
+    }
+
+    @Test
+    void equal_members_send_only_checksums_and_a_step_ends_at_its_limit() throws BlockException {
+        volume.attachAll();
+        volume.write(0, 3 << 20);
+        long received = volume.b.received.get();
+        VerifyStep step = verifier().verify(VerifyRequest.scrub(0, 1 << 20));
+        assertEquals(1 << 20, step.dataBytes());
+        assertEquals(1 << 20, step.verified().endBytes());
+        assertEquals(received, volume.b.received.get());
+    }
+
+    @Test
+    void a_scrub_finds_no_difference_in_blocks_that_the_guest_is_writing() throws Exception {
+        fill();
+        Verifier verifier = verifier();
+        try (ExecutorService guest = Executors.newSingleThreadExecutor()) {
+            Future<?> writing = guest.submit(() -> {
+                for (int round = 0; round < 200; round++) {
+                    volume.write(0, DATA);
+                }
+                return null;
+            });
+            do {
+                assertEquals(List.of(), scrub(verifier).verified().differing());
+            } while (!writing.isDone());
+            writing.get();
+        }
+    }
+
+    @Test
+    void a_former_primary_does_not_repair_its_disk() throws BlockException {
+        fill();
+        volume.a.scribble(0, BLOCK);
+        byte[] before = volume.a.bytes();
+        Verifier verifier = verifier();
+        verifier.stop();
+        assertThrows(BlockException.class, () -> scrub(verifier));
+        assertArrayEquals(before, volume.a.bytes());
     }
 
     @Test
     void the_background_verification_reports_and_does_not_repair() throws BlockException {
         fill();
         volume.b.scribble(0, BLOCK);
-        Verifier verifier = new Verifier(volume.device, "vm", Duration.ofMillis(20), events::add);
+        Verifier verifier = new Verifier(volume.device, "vm", Duration.ofMillis(20), _ -> () -> {}, events::add);
         try {
-            verifier.setVoter(Optional.of("a"));
+            verifier.setMembership(membership("a", "b", "c"));
             await().until(() -> events.size() >= 2);
             assertEquals(BLOCK, verifier.last().orElseThrow().differingBytes());
         } finally {
@@ -140,7 +253,14 @@ class MemberRepairTest {
         byte[] right = fill();
         volume.a.scribble(0, BLOCK);
         volume.a.faults.add(Fault.error(Kind.IO).on(Operation.READ));
-        assertEquals(List.of("a"), verifier().verify(0, true).votes().getFirst().minority());
+        assertEquals(
+                List.of("a"),
+                verifier()
+                        .verify(VerifyRequest.of(0, true))
+                        .verified()
+                        .votes()
+                        .getFirst()
+                        .minority());
         assertArrayEquals(right, volume.a.bytes());
     }
 }

@@ -249,8 +249,10 @@ class PairDeviceTest {
 
     /// Repairs the disk, and returns whether it was already equal on both nodes.
     private boolean repair() throws BlockException {
-        return new Verification(pair, Optional.empty(), true)
-                .run(0, 1)
+        return new Verification(
+                        pair, pair.localCopy.gate, pair.peersInSync(), Optional.empty(), VerifyRequest.of(0, true))
+                .run()
+                .verified()
                 .differing()
                 .isEmpty();
     }

@@ -1,0 +1,11 @@
+package dev.lockstep.colo.primary;
+
+import dev.lockstep.colo.Side;
+
+/// The result of a [VerifyRequest].
+///
+/// @param dataBytes how much of each copy was read
+/// @param repairedBytes the size of the ranges that were rewritten and flushed
+/// @param differingBytes the size of the ranges that still differ
+/// @hidden
+public record VerifyStep(Side.Verified verified, long dataBytes, long repairedBytes, long differingBytes) {}
