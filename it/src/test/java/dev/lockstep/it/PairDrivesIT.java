@@ -308,7 +308,7 @@ class PairDrivesIT {
         switchover.get();
     }
 
-    /// No working drive is left, so the primary keeps its role and the flush fails. Its restart keeps the page cache.
+    /// No working drive is left, so the flush fails. The primary's restart keeps the page cache.
     private void failFlush(List<DriveHost> victims) throws BlockException {
         try (Connection client = guest.connect(primary.uri())) {
             client.write(100);
@@ -319,7 +319,10 @@ class PairDrivesIT {
                 client.flush();
             });
         }
-        awaitStatus(primary, "primary degraded failed");
+        // A member may give up its role before etcd has recorded the loss of the others.
+        if (etcd == null || victims.size() == 1) {
+            awaitStatus(primary, "primary degraded failed");
+        }
         victims.forEach(host -> host.drives.run("repair data"));
         primary.kill();
     }
