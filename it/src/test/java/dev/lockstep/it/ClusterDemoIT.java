@@ -3,7 +3,6 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.block.SoakOnly;
 import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;
@@ -11,13 +10,12 @@ import org.junit.jupiter.api.Test;
 /// Runs `lockstep demo cluster`.
 @NeedsPeers
 class ClusterDemoIT {
-    @SoakOnly
     @Test
     void the_demo_rebuilds_the_replicas_of_a_killed_host() {
         ProcessBuilder demo =
                 new ProcessBuilder(Lockstep.ROOT.resolve("lockstep").toString(), "demo", "cluster");
         demo.environment().put("LOCKSTEP_NO_BUILD", "1");
-        String output = Peer.run(demo, Duration.ofMinutes(5)).expectSuccess().output();
+        String output = Peer.run(demo, Duration.ofMinutes(9)).expectSuccess().output();
         for (String expected :
                 List.of("$ kill -9", "3 of 4 hosts online, 2 of 2 volumes healthy", "done: no request failed")) {
             assertTrue(output.contains(expected), output);

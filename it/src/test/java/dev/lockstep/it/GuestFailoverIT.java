@@ -8,7 +8,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Rounds;
-import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -91,7 +90,6 @@ class GuestFailoverIT {
         verifyFiles(guest, "/dev/vda");
     }
 
-    @SoakOnly
     @Test
     void the_kernel_client_keeps_its_disk_through_switchovers_and_a_failover() throws IOException {
         int port = Ports.free();
