@@ -1,15 +1,16 @@
 package dev.lockstep.it;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.block.NeedsPeers;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.zip.ZipEntry;
@@ -23,7 +24,6 @@ import org.junit.jupiter.api.io.TempDir;
 ///
 /// `released-files.zip` was written by the program of commit e9fe883: an overlay, a pair that was
 /// stopped, and the secondary of a pair that was killed between two checkpoints.
-@NeedsPeers
 class ReleasedFilesIT {
     private static final long SIZE = 1 << 20;
 
@@ -79,23 +79,14 @@ class ReleasedFilesIT {
 
     @Test
     void an_overlay_shows_its_own_data_and_its_backing_data() {
-        String map = directory.resolve("overlay/disk.map").toString();
-        String read = Lockstep.succeed(
-                "io",
-                "-f",
+        assertHolds(
                 "overlay",
-                "-c",
-                "read -P 0x11 0 64k",
-                "-c",
-                "read -P 0x22 64k 4k",
-                "-c",
-                "read -P 0x11 68k 188k",
-                "-c",
-                "read -P 0 256k 64k",
-                "-c",
-                "read -P 0x33 1020k 4k",
-                map);
-        assertTrue(!read.contains("failed"), read);
+                directory.resolve("overlay/disk.map").toString(),
+                "0x11 0 64k",
+                "0x22 64k 4k",
+                "0x11 68k 188k",
+                "0 256k 64k",
+                "0x33 1020k 4k");
     }
 
     @Test
@@ -107,7 +98,7 @@ class ReleasedFilesIT {
         try (Pair pair = new Pair(home, SIZE)) {
             pair.startSecondary("--buffers", home.resolve("buffers").toString(), "--durable");
             Lockstep primary = pair.startPrimary();
-            Guest.run(primary.uri(), "read -P 0x77 0 512k", "read -P 0 512k 512k");
+            assertHolds("raw", primary.uri(), "0x77 0 512k", "0 512k 512k");
             assertTrue(pair.primaryStatus().get("inSync").asBoolean());
             for (String monitor : List.of(pair.primaryMonitor(), pair.secondaryMonitor())) {
                 assertAnswersAsReleased(monitor);
@@ -124,8 +115,18 @@ class ReleasedFilesIT {
             assertEquals(3, pair.secondaryStatus().get("epoch").asInt());
             pair.failover().expectSuccess();
             // The secondary's own guest had written and flushed the last value.
-            Guest.run(secondary.uri(), "read -P 0x44 0 512k", "read -P 0x66 512k 64k", "read -P 0 576k 448k");
+            assertHolds("raw", secondary.uri(), "0x44 0 512k", "0x66 512k 64k", "0 576k 448k");
         }
+    }
+
+    /// Reads ranges of an image, each given as `PATTERN OFFSET LENGTH`.
+    private static void assertHolds(String format, String image, String... ranges) {
+        List<String> command = new ArrayList<>(List.of("io", "-f", format, image));
+        for (String range : ranges) {
+            command.addAll(List.of("-c", "read -P " + range));
+        }
+        String output = Tool.succeed(command.toArray(String[]::new));
+        assertFalse(output.contains("failed"), output);
     }
 
     /// Updates the disk identity in a state file, which otherwise does not match a copy of its disk.
