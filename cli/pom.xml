@@ -9,6 +9,11 @@
   <artifactId>cli</artifactId>
   <description>The command line: the program.</description>
 
+  <properties>
+    <!-- The time of built.stamp, in milliseconds since 1970. -1 is the present. -->
+    <lockstep.stamp>-1</lockstep.stamp>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>
@@ -100,7 +105,7 @@
         <artifactId>maven-antrun-plugin</artifactId>
         <executions>
           <execution>
-            <!-- A jar of another version, left by an earlier build, would be on the class path too. -->
+            <!-- A jar of another version, left by an earlier build, would be on the class path too. The caches belong to the old jars. -->
             <id>empty-lib</id>
             <phase>prepare-package</phase>
             <goals>
@@ -109,6 +114,7 @@
             <configuration>
               <target>
                 <delete dir="${project.build.directory}/lib" />
+                <delete dir="${project.build.directory}/start" />
               </target>
             </configuration>
           </execution>
@@ -120,7 +126,7 @@
             </goals>
             <configuration>
               <target>
-                <touch file="${project.build.directory}/built.stamp" />
+                <touch file="${project.build.directory}/built.stamp" millis="${lockstep.stamp}" />
               </target>
             </configuration>
           </execution>
@@ -129,6 +135,20 @@
     </plugins>
   </build>
   <profiles>
+    <profile>
+      <!-- Omits the start-up caches. The stamp is then older than the sources, so the launcher's next start completes the build. -->
+      <id>no-caches</id>
+      <activation>
+        <property>
+          <name>lockstep.caches</name>
+          <value>false</value>
+        </property>
+      </activation>
+      <properties>
+        <exec.skip>true</exec.skip>
+        <lockstep.stamp>0</lockstep.stamp>
+      </properties>
+    </profile>
     <profile>
       <!-- What is built without tests must not ask for those of another module. -->
       <id>tests</id>

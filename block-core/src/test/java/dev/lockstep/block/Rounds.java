@@ -6,13 +6,14 @@ import java.util.function.IntPredicate;
 import java.util.stream.IntStream;
 
 /// The number of iterations of a randomised test. It is fixed, so that a seed replays the same work
-/// on any machine. The system property `lockstep.scale` multiplies it; `./verify --soak` sets that.
+/// on any machine. The system property `lockstep.scale` multiplies it; `./verify --tenfold` sets that.
 public final class Rounds {
     private Rounds() {}
 
-    /// Returns whether `lockstep.scale` asks for more than the usual work.
+    /// Returns whether to run every cell of a matrix: the system property `lockstep.soak`, which `./verify --soak`
+    /// sets.
     public static boolean isSoak() {
-        return of(1) > 1;
+        return Boolean.getBoolean("lockstep.soak");
     }
 
     /// Returns the step with which a test walks through its cases: `stride`, or 1 in the soak.

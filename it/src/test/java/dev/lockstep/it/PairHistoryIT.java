@@ -13,11 +13,12 @@ import org.junit.jupiter.params.provider.MethodSource;
 
 /// Runs random histories on a real pair.
 ///
-/// `-Dlockstep.seed=N` sets the first seed; `-Dlockstep.rounds=N` sets the number of histories, for soak tests.
+/// `-Dlockstep.seed=N` sets the first seed; `-Dlockstep.rounds=N` sets the number of histories.
 @Execution(ExecutionMode.CONCURRENT)
 @NeedsPeers
 class PairHistoryIT {
-    private static final int ROUNDS = Rounds.of("lockstep.rounds", PairHistory.Ending.values().length / 2);
+    private static final int ROUNDS =
+            Rounds.of("lockstep.rounds", PairHistory.Ending.values().length / Rounds.stride(2));
     private static final long SEED = Seeds.get();
 
     @TempDir

@@ -1,0 +1,45 @@
+name: soak
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  soak:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4, 5, 6, 7, 8]
+    # The tests need Debian's packages, and root with mounts, loop devices and network namespaces.
+    container:
+      image: debian:12
+      options: --privileged --init --volume /dev:/dev --volume /root/.cache --volume /tmp
+    steps:
+      - run: apt-get update && apt-get install -y ca-certificates curl git
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build earlier releases from the history.
+          fetch-depth: 0
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
+      - run: git config --system --add safe.directory '*'
+      - run: ./verify --soak --shard ${{ matrix.part }}/${{ strategy.job-total }} --no-transfer-progress
+        env:
+          # The job's own home directory is the runner's, and belongs to another user.
+          HOME: /root
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-reports-${{ matrix.part }}
+          path: |
+            target/*.txt
+            */target/surefire-reports
+            */target/failsafe-reports
