@@ -135,6 +135,12 @@ groups:
         annotations:
           summary: 'The volume {{ $labels.volume }} has only {{ $value }} replicas in sync. `lockstep volume status` shows the rebuild, or what prevents it.'
 
+      - alert: LockstepReplicasDiffer
+        expr: max by (cluster_id, volume) (lockstep_cluster_volume_scrub_differing_bytes) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'The replicas of {{ $labels.volume }} differ, and the scrub has not repaired that. `lockstep volume status` shows the remedy.'
+
       - alert: LockstepPoolFilling
         expr: |
           min by (cluster_id, host) (lockstep_cluster_host_free_bytes / lockstep_cluster_host_capacity_bytes < 0.1 and lockstep_cluster_host_online == 1)

@@ -150,6 +150,13 @@ public final class ClusterClient implements AutoCloseable {
         return execute("volume-verify", named(name).put("offset", offset).put("repair", repair));
     }
 
+    /// Repairs like [#verify], and takes a host's data where no majority agrees.
+    public JsonNode repair(String name, long offset, String preferred) throws IOException, InterruptedException {
+        return execute(
+                "volume-verify",
+                named(name).put("offset", offset).put("repair", true).put("prefer", preferred));
+    }
+
     /// Deletes a volume and its data. Rejected if it has clients or belongs to a guest.
     public void delete(String name) throws IOException, InterruptedException {
         JsonNode _ = execute("volume-delete", named(name));
@@ -194,7 +201,12 @@ public final class ClusterClient implements AutoCloseable {
 
     /// Sets how long a host may be away before its replicas are rebuilt.
     public void setReplaceAfter(Duration delay) throws IOException, InterruptedException {
-        JsonNode _ = execute("cluster-set", Json.object().put("replace-after", delay.toSeconds()));
+        JsonNode _ = configure(Json.object().put("replace-after", delay.toSeconds()));
+    }
+
+    /// Changes the settings that are given as arguments of `cluster-set`, and returns all settings.
+    public JsonNode configure(ObjectNode settings) throws IOException, InterruptedException {
+        return execute("cluster-set", settings);
     }
 
     /// Rebuilds the catalog from the pools after etcd has lost data.

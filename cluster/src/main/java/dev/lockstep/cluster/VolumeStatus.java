@@ -30,6 +30,7 @@ public record VolumeStatus(
         String export,
         boolean settled,
         List<Replica> members,
+        Scrub scrub,
         List<String> notes) {
     /// The state of a volume in one word.
     public enum Health {
@@ -39,7 +40,7 @@ public record VolumeStatus(
         HEALTHY,
         /// It serves with fewer replicas, and a copy is running.
         REBUILDING,
-        /// It serves with fewer replicas.
+        /// It serves with fewer replicas, or its replicas differ.
         DEGRADED,
         /// It has no primary, or too few replicas to accept writes.
         UNAVAILABLE;
@@ -49,6 +50,21 @@ public record VolumeStatus(
             return name().toLowerCase(Locale.ROOT);
         }
     }
+
+    /// The last complete comparison of the replicas, by a scrub or by `volume verify`.
+    ///
+    /// @param ageSeconds the time since it ended; null if there has been none
+    /// @param repairedHosts the hosts whose replicas it has rewritten
+    /// @param differingBytes what it, or the scrub that is under way, has left different
+    /// @param progressBytes the offset that the scrub under way has last stored; 0 if there is none
+    /// @param obstacle why the volume is not scrubbed; null if it is
+    public record Scrub(
+            @Nullable Long ageSeconds,
+            long repairedBytes,
+            List<String> repairedHosts,
+            long differingBytes,
+            long progressBytes,
+            @Nullable String obstacle) {}
 
     /// One replica.
     ///

@@ -166,6 +166,12 @@ class ClusterCommandsIT {
                 HOSTS.stream().filter(host -> !host.equals(before.getFirst())).toList(), after);
         assertEquals(HOSTS, members(json("bravo", "volume set vm1 --replicas 3")));
         assertTrue(json("charlie", "volume verify vm1").path("equal").asBoolean());
+        assertEquals(
+                30 * 86_400,
+                json("alpha", "cluster set --scrub-interval 30d --scrub-rate 100M")
+                        .at("/scrub/intervalSeconds")
+                        .asInt());
+        assertRejected("at least 1M", run("alpha", "cluster set --scrub-rate 0"));
 
         String primary = json("alpha", "volume status vm1").path("primary").asText();
         assertEquals(

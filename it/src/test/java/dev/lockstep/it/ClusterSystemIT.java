@@ -110,14 +110,14 @@ class ClusterSystemIT {
         if (!members.contains(dead.name())) {
             dead.run("lockstep volume move data %s %s".formatted(members.getFirst(), dead.name()));
         }
-        dead.run(GUIDE.get("lockstep cluster set").replace("1800", "5"));
+        dead.run(GUIDE.get("lockstep cluster set --replace-after").replace("1800", "5"));
 
         dead.cutPower();
         Host heir = awaitRestart(dead, boots + 1);
         othersThan(dead).forEach(host -> host.eventually("cmp /share/guest.raw " + REPLICA.replace("vm1", "data")));
         survivor.eventually("lockstep volume status data --json | grep '\"health\" *: *\"healthy\"'");
 
-        survivor.run(GUIDE.get("lockstep cluster set"));
+        survivor.run(GUIDE.get("lockstep cluster set --replace-after"));
         dead.powerOn();
         awaitHealthy(survivor);
         assertRunsOn(heir, boots + 1);

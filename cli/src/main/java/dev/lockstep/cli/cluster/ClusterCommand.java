@@ -1,6 +1,11 @@
 package dev.lockstep.cli.cluster;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
@@ -11,9 +16,11 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -241,26 +248,78 @@ public final class ClusterCommand implements Callable<Integer> {
 
     @Command(
             name = "set",
-            description = "Change a setting of the whole cluster.",
+            description = "Change settings of the whole cluster.",
             footer = {"", "Example:", "  lockstep cluster set --replace-after 1800"})
     static final class Configure extends ClientCommand {
         @Option(
                 names = "--replace-after",
-                required = true,
                 paramLabel = "SECONDS",
                 description =
                         "How long a host or a replica may be unavailable before it is rebuilt on another host. A new cluster has 600.")
-        private Duration replaceAfter = Duration.ZERO;
+        private @Nullable Duration replaceAfter;
+
+        @Option(
+                names = "--scrub-interval",
+                paramLabel = "TIME",
+                converter = Converters.Interval.class,
+                description =
+                        "The pause between two scrubs of a volume, in seconds or with the unit m, h or d; 0 switches scrubbing off."
+                                + " A new cluster has 7d.")
+        private @Nullable Duration scrubInterval;
+
+        @Option(
+                names = "--scrub-rate",
+                paramLabel = "BYTES",
+                description =
+                        "How much a host scrubs per second, over all volumes of which it is the primary. A new cluster has 32M.")
+        private @Nullable Bytes scrubRate;
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            if (replaceAfter.toNanosPart() != 0) {
-                throw new UsageError("--replace-after must be a whole number of seconds");
+            ObjectNode changes = Json.object();
+            putSeconds(changes, "replace-after", replaceAfter);
+            putSeconds(changes, "scrub-interval", scrubInterval);
+            if (scrubRate != null) {
+                changes.put("scrub-rate", scrubRate.count());
             }
-            client.setReplaceAfter(replaceAfter);
+            if (changes.isEmpty()) {
+                throw new UsageError("pass --replace-after, --scrub-interval or --scrub-rate");
+            }
+            JsonNode settings = client.configure(changes);
+            // The service of an earlier release returns nothing.
             print(
-                    Json.object().put("replaceAfterSeconds", replaceAfter.toSeconds()),
-                    "A lost replica is rebuilt after %d s.".formatted(replaceAfter.toSeconds()));
+                    settings.isEmpty()
+                            ? Json.object().set("replaceAfterSeconds", changes.get("replace-after"))
+                            : settings,
+                    describe(settings, changes));
+        }
+
+        private static void putSeconds(ObjectNode changes, String name, @Nullable Duration time) {
+            if (time != null && time.toNanosPart() != 0) {
+                throw new UsageError("--%s must be a whole number of seconds".formatted(name));
+            }
+            if (time != null) {
+                changes.put(name, time.toSeconds());
+            }
+        }
+
+        private static String describe(JsonNode settings, ObjectNode changes) {
+            List<String> lines = new ArrayList<>();
+            if (changes.has("replace-after")) {
+                lines.add("A lost replica is rebuilt after %s s.".formatted(changes.get("replace-after")));
+            }
+            if (changes.has("scrub-interval") || changes.has("scrub-rate")) {
+                long interval = settings.at("/scrub/intervalSeconds").asLong();
+                lines.add(
+                        interval == 0
+                                ? "Scrubbing is switched off."
+                                : "Each volume is scrubbed every %d s, at up to %s/s on each host."
+                                        .formatted(
+                                                interval,
+                                                Sizes.human(settings.at("/scrub/bytesPerSecond")
+                                                        .asLong())));
+            }
+            return String.join("\n", lines);
         }
     }
 

@@ -8,9 +8,11 @@ import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.function.Function;
 import java.util.stream.Collectors;
 
@@ -107,8 +109,38 @@ public final class StatusText {
     /// Returns the details of one volume.
     static String of(VolumeStatus volume) {
         List<String> lines = new ArrayList<>(List.of(volumes(List.of(volume)), "", "URI: " + volume.export()));
+        // The service of an earlier release reports no scrub.
+        Optional.ofNullable(volume.scrub()).ifPresent(it -> lines.add("Last scrub: " + scrub(it, volume.sizeBytes())));
         volume.notes().forEach(note -> lines.add("Note: " + note));
         return String.join("\n", lines);
+    }
+
+    private static String scrub(VolumeStatus.Scrub scrub, long sizeBytes) {
+        List<String> facts = new ArrayList<>();
+        facts.add(scrub.ageSeconds() == null ? "never" : age(Duration.ofSeconds(scrub.ageSeconds())) + " ago");
+        if (scrub.repairedBytes() > 0) {
+            facts.add("repaired " + Sizes.human(scrub.repairedBytes())
+                    + (scrub.repairedHosts().isEmpty() ? "" : " on " + String.join(", ", scrub.repairedHosts())));
+        }
+        if (scrub.differingBytes() > 0) {
+            facts.add("the replicas differ in " + Sizes.human(scrub.differingBytes()));
+        } else if (scrub.ageSeconds() != null && scrub.repairedBytes() == 0) {
+            facts.add("no differences");
+        }
+        if (scrub.obstacle() != null) {
+            facts.add(scrub.obstacle());
+        } else if (scrub.progressBytes() > 0) {
+            facts.add("the next one has reached " + percent(scrub.progressBytes(), sizeBytes));
+        }
+        return String.join("; ", facts);
+    }
+
+    private static String age(Duration age) {
+        return age.toDays() > 1
+                ? age.toDays() + " days"
+                : age.toHours() > 1
+                        ? age.toHours() + " h"
+                        : age.toMinutes() > 1 ? age.toMinutes() + " min" : age.toSeconds() + " s";
     }
 
     /// Returns one line that describes the work on a volume.

@@ -3,10 +3,12 @@ package dev.lockstep.cli.cluster;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
 
@@ -24,11 +26,21 @@ final class VerifyCommand extends VolumeCommand.Named {
     @Option(
             names = "--repair",
             description =
-                    "Rewrite the ranges that differ from the majority. With two replicas, the primary's data is copied.")
+                    "Rewrite the ranges that differ from the majority. With two replicas, the primary's data is copied, unless you pass --prefer.")
     private boolean repair;
+
+    @Option(
+            names = "--prefer",
+            paramLabel = "HOST",
+            description =
+                    "With --repair: where no majority agrees, overwrite the other replicas with this host's data.")
+    private @Nullable String prefer;
 
     @Override
     void run(ClusterClient client) throws IOException, InterruptedException {
+        if (prefer != null && !repair) {
+            throw new UsageError("--prefer needs --repair");
+        }
         int compared = client.volume(name).inSync();
         ArrayNode ranges = Json.array();
         long count = 0;
@@ -36,7 +48,7 @@ final class VerifyCommand extends VolumeCommand.Named {
         long offset = 0;
         long size;
         do {
-            JsonNode step = client.verify(name, offset, repair);
+            JsonNode step = prefer == null ? client.verify(name, offset, repair) : client.repair(name, offset, prefer);
             for (JsonNode range : step.path("votes").isEmpty() ? step.path("differing") : step.path("votes")) {
                 boolean decided = range.path("majority").asBoolean(true);
                 undecided |= !decided;
@@ -76,7 +88,7 @@ final class VerifyCommand extends VolumeCommand.Named {
         if (!isEqual) {
             throw new IOException(
                     undecided
-                            ? "no majority of the replicas of %s agrees on some ranges; restore them from a backup, or write them again"
+                            ? "no majority of the replicas of %s agrees on some ranges; restore them from a backup, write them again, or pass --repair --prefer HOST"
                                     .formatted(name)
                             : "the replicas of %s differ in the listed ranges; pass --repair to rewrite them"
                                     .formatted(name));

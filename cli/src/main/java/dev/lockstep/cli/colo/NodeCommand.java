@@ -9,12 +9,10 @@ import java.util.Optional;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
-import picocli.CommandLine.ITypeConverter;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Spec;
-import picocli.CommandLine.TypeConversionException;
 
 /// `lockstep colo node`.
 @Command(
@@ -68,7 +66,7 @@ final class NodeCommand implements Callable<Integer> {
     @Option(
             names = "--verify-every",
             paramLabel = "TIME",
-            converter = Interval.class,
+            converter = Converters.Interval.class,
             description =
                     "As the primary, compare all copies in the background this often, at a limited rate: seconds, or a"
                             + " number with m, h or d. The status reports differences; `colo verify --repair` corrects them. Default: never.")
@@ -80,19 +78,6 @@ final class NodeCommand implements Callable<Integer> {
     @Spec
     @SuppressWarnings("NullAway.Init")
     private CommandSpec spec;
-
-    /// Reads seconds, or a number with a larger unit.
-    static final class Interval implements ITypeConverter<Duration> {
-        @Override
-        public Duration convert(String text) {
-            try {
-                return Converters.span(text).orElseGet(() -> Converters.seconds(text));
-            } catch (IllegalArgumentException _) {
-                throw new TypeConversionException(
-                        "'%s' is not a time: write for example 3600, 90m, 24h or 7d".formatted(text));
-            }
-        }
-    }
 
     @Override
     public Integer call() throws IOException, InterruptedException {

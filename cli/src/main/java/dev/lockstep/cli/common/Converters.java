@@ -130,6 +130,19 @@ public final class Converters {
                 });
     }
 
+    /// Reads seconds, or a number with a larger unit.
+    public static final class Interval implements CommandLine.ITypeConverter<Duration> {
+        @Override
+        public Duration convert(String text) {
+            try {
+                return span(text).orElseGet(() -> seconds(text));
+            } catch (IllegalArgumentException _) {
+                throw new CommandLine.TypeConversionException(
+                        "'%s' is not a time: write for example 3600, 90m, 24h or 7d".formatted(text));
+            }
+        }
+    }
+
     private static Path path(String text) {
         if (text.isEmpty()) {
             throw new IllegalArgumentException("the path is empty");

@@ -74,6 +74,9 @@ public final class Catalog {
             if (key.equals(SETTINGS)) {
                 settings = value.isEmpty() ? null : RecordJson.parse(value.get(), ClusterSettings.class);
             }
+            if (key.equals(ScrubSettings.KEY) && value.isPresent()) {
+                ScrubSettings _ = RecordJson.parse(value.get(), ScrubSettings.class);
+            }
             index(hosts, HOSTS, key, HostRecord.class, HostRecord::name);
             index(volumes, VOLUMES, key, VolumeRecord.class, VolumeRecord::name);
             index(tombstones, TOMBSTONES, key, VolumeRecord.class, VolumeRecord::id);

@@ -51,7 +51,7 @@ public final class CatalogStore implements AutoCloseable {
     /// By default etcd rejects a request of more than 1.5 MiB, and a guest's definition can be large.
     private static final int RESTORE_CHARS_MAX = 256 << 10;
 
-    private static final String ROOT = "lockstep/";
+    static final String ROOT = "lockstep/";
     private static final String CATALOG = ROOT + "cluster/catalog/";
     static final String ONLINE = ROOT + "cluster/online/";
 
@@ -59,6 +59,7 @@ public final class CatalogStore implements AutoCloseable {
     private static final String RECEIPTS = ROOT + "cluster/receipts/";
 
     private static final Pattern MEMBERSHIP = Pattern.compile(ROOT + "([^/]+)/members");
+    private static final Pattern SCRUB = Pattern.compile(ROOT + "([^/]+)/scrub");
     private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(3);
     private static final Duration WATCH_TIMEOUT = Duration.ofSeconds(10);
     private static final Duration UPDATE_TIMEOUT = Duration.ofSeconds(30);
@@ -93,6 +94,7 @@ public final class CatalogStore implements AutoCloseable {
     private final class Follower implements EtcdMirror.Listener {
         private final Map<String, Presence> online = new HashMap<>();
         private final Map<String, Membership> memberships = new HashMap<>();
+        private final Map<String, ScrubRecord> scrubs = new HashMap<>();
 
         @Override
         public void changed(Map<String, Optional<Etcd.Entry>> changes) {
@@ -103,6 +105,7 @@ public final class CatalogStore implements AutoCloseable {
 
         private void apply(String key, Optional<String> value, CatalogEdit edit) {
             Matcher membership = MEMBERSHIP.matcher(key);
+            Matcher scrub = SCRUB.matcher(key);
             if (key.startsWith(CATALOG)) {
                 String name = key.substring(CATALOG.length());
                 value.ifPresentOrElse(text -> edit.put(name, text), () -> edit.delete(name));
@@ -110,6 +113,10 @@ public final class CatalogStore implements AutoCloseable {
                 online.compute(
                         key.substring(ONLINE.length()),
                         (_, _) -> value.map(CatalogStore::presence).orElse(null));
+            } else if (scrub.matches()) {
+                scrubs.compute(
+                        scrub.group(1),
+                        (_, _) -> value.flatMap(ScrubRecord::parse).orElse(null));
             } else if (membership.matches()) {
                 memberships.compute(
                         membership.group(1),
@@ -128,6 +135,7 @@ public final class CatalogStore implements AutoCloseable {
         private void publish(Catalog nextStored, @Nullable String nextOutage) {
             Map<String, Presence> leases = Map.copyOf(online);
             Map<String, Membership> records = Map.copyOf(memberships);
+            Map<String, ScrubRecord> results = Map.copyOf(scrubs);
             changeView(() -> {
                 stored = nextStored;
                 outage = nextOutage;
@@ -137,7 +145,7 @@ public final class CatalogStore implements AutoCloseable {
                                 && nextStored.formatFault().isEmpty()
                         ? nextStored
                         : known;
-                view = new ClusterView(catalog, leases, records, fault(catalog, leases));
+                view = new ClusterView(catalog, leases, records, results, fault(catalog, leases));
             });
         }
     }
@@ -151,7 +159,8 @@ public final class CatalogStore implements AutoCloseable {
             changeView(() -> {
                 ClusterView last = view;
                 if (!last.catalog().follows(saved)) {
-                    view = new ClusterView(saved, last.online(), last.memberships(), fault(saved, last.online()));
+                    view = new ClusterView(
+                            saved, last.online(), last.memberships(), last.scrubs(), fault(saved, last.online()));
                 }
             });
         }
@@ -406,7 +415,7 @@ public final class CatalogStore implements AutoCloseable {
         }
     }
 
-    private static ObjectNode operation(String key, Optional<String> value) {
+    static ObjectNode operation(String key, Optional<String> value) {
         return value.isPresent()
                 ? Json.object().set("requestPut", key(key).put("value", Etcd.encode(value.get())))
                 : Json.object().set("requestDeleteRange", key(key));

@@ -11,6 +11,7 @@ import org.jspecify.annotations.Nullable;
 /// @param catalog the newest catalog that the host has seen, which etcd may have lost
 /// @param online the hosts that hold a lease
 /// @param memberships the membership records in etcd, by ID
+/// @param scrubs the scrub records in etcd, by the ID of the membership record
 /// @param fault why the view may be out of date, so that nothing may be changed; null if it is current
 ///
 /// @hidden
@@ -18,7 +19,17 @@ public record ClusterView(
         Catalog catalog,
         Map<String, Presence> online,
         Map<String, Membership> memberships,
+        Map<String, ScrubRecord> scrubs,
         @Nullable String fault) {
+    /// Creates a view in which no volume has been scrubbed.
+    public ClusterView(
+            Catalog catalog,
+            Map<String, Presence> online,
+            Map<String, Membership> memberships,
+            @Nullable String fault) {
+        this(catalog, online, memberships, Map.of(), fault);
+    }
+
     /// Whether etcd is available and has the newest catalog.
     public boolean isCurrent() {
         return fault == null;
@@ -27,6 +38,11 @@ public record ClusterView(
     /// Returns the membership record of a volume, if etcd has one.
     public Optional<Membership> membership(VolumeRecord volume) {
         return Optional.ofNullable(volume.membershipId()).map(memberships::get);
+    }
+
+    /// Returns the scrub record of a volume.
+    public ScrubRecord scrub(VolumeRecord volume) {
+        return Optional.ofNullable(volume.membershipId()).map(scrubs::get).orElse(ScrubRecord.NONE);
     }
 
     /// Returns the mode of a host; an unknown one counts as removed.

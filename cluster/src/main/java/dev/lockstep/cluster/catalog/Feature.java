@@ -9,6 +9,8 @@ import java.util.Optional;
 /// @hidden
 public enum Feature {
     VOLUME_IDS("telling volumes of the same name apart", 2),
+    SCRUBBING("scrubbing", 2),
+    PREFERRED_COPY("--prefer", 2),
     ;
 
     private final String description;

@@ -37,6 +37,7 @@ public final class ClusterService implements AutoCloseable {
     private final Planning planning;
     private final VolumeWorkers workers;
     private final VolumeCreation creation;
+    private final Scrubber scrubber;
     private final GuestService guests;
 
     private ClusterService(LocalHost host, NodeHost nodes) {
@@ -46,6 +47,7 @@ public final class ClusterService implements AutoCloseable {
         planning = new Planning(host);
         workers = new VolumeWorkers(host, name -> new VolumeWorker(name, host, nodes, peers, planning::lost));
         creation = new VolumeCreation(host, nodes, peers);
+        scrubber = new Scrubber(host, nodes);
         HostConfig config = host.config();
         guests = new GuestService(
                 new GuestHost(
@@ -89,7 +91,7 @@ public final class ClusterService implements AutoCloseable {
     private void run() throws IOException, InterruptedException {
         register(new HostCommands(host, peers, workers, guests).commands());
         register(guests.commands());
-        register(new VolumeCommands(host, nodes, peers, creation).commands());
+        register(new VolumeCommands(host, scrubber, peers, creation).commands());
         Address socket = host.config().control();
         if (socket != null) {
             Address _ = control.listen(socket);
@@ -98,6 +100,7 @@ public final class ClusterService implements AutoCloseable {
         workers.start();
         planning.start();
         creation.start();
+        scrubber.start();
         guests.start();
     }
 
@@ -144,6 +147,7 @@ public final class ClusterService implements AutoCloseable {
         guests.close();
         planning.close();
         creation.close();
+        scrubber.close();
         workers.stop();
     }
 

@@ -10,6 +10,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.control.command.Argument;
@@ -19,6 +20,7 @@ import java.io.IOException;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -44,8 +46,14 @@ final class HostCommands {
             boolean force) {}
 
     private record Settings(
-            @Argument("How many seconds a host may be away before its replicas are rebuilt.")
-            long replaceAfter) {}
+            @Argument("How many seconds a host may be away before its replicas are rebuilt.") @Nullable
+            Long replaceAfter,
+
+            @Argument("The seconds between two scrubs of a volume; 0 for none.") @Nullable
+            Long scrubInterval,
+
+            @Argument("How many bytes a host scrubs per second.") @Nullable
+            Long scrubRate) {}
 
     private record Recover(
             @Argument(value = "Proceed even if some hosts do not respond.", otherwise = "false")
@@ -112,7 +120,11 @@ final class HostCommands {
                             host.attempt("add an etcd member on", host.name(), etcd::add);
                             return etcdMembers();
                         }),
-                Command.action("cluster-set", "Changes the cluster's settings.", Settings.class, this::set),
+                new Command<>(
+                        "cluster-set",
+                        "Changes the given settings of the cluster, and returns all of them.",
+                        Settings.class,
+                        this::set),
                 new Command<>(
                         "cluster-recover",
                         "Rebuilds the catalog from the pools after etcd has lost data.",
@@ -216,12 +228,28 @@ final class HostCommands {
         }
     }
 
-    private void set(Settings request) throws IOException, InterruptedException {
-        ClusterView _ = host.store().update(view -> {
-            ClusterSettings before = view.catalog().settings();
-            return new CatalogEdit()
-                    .put(new ClusterSettings(before.id(), request.replaceAfter(), before.rebuildsPerHost()));
-        });
+    private JsonNode set(Settings request) throws IOException, InterruptedException {
+        Catalog after = host.store()
+                .update(view -> {
+                    CatalogEdit edit = new CatalogEdit();
+                    ClusterSettings before = view.catalog().settings();
+                    if (request.replaceAfter() != null) {
+                        edit.put(new ClusterSettings(before.id(), request.replaceAfter(), before.rebuildsPerHost()));
+                    }
+                    ScrubSettings scrub = ScrubSettings.of(view.catalog());
+                    if (request.scrubInterval() != null || request.scrubRate() != null) {
+                        edit.put(
+                                ScrubSettings.KEY,
+                                new ScrubSettings(
+                                        Objects.requireNonNullElse(request.scrubInterval(), scrub.intervalSeconds()),
+                                        Objects.requireNonNullElse(request.scrubRate(), scrub.bytesPerSecond())));
+                    }
+                    return edit;
+                })
+                .catalog();
+        return Json.object()
+                .put("replaceAfterSeconds", after.settings().replaceAfterSeconds())
+                .set("scrub", RecordJson.tree(ScrubSettings.of(after)));
     }
 
     private ClusterClient.Recovery recover(boolean force) throws IOException, InterruptedException {

@@ -166,7 +166,7 @@ final class LocalHost implements AutoCloseable {
             return store.isConnected() ? store.refresh() : store.view();
         } catch (IOException e) {
             ClusterView last = store.view();
-            return new ClusterView(last.catalog(), last.online(), last.memberships(), e.getMessage());
+            return new ClusterView(last.catalog(), last.online(), last.memberships(), last.scrubs(), e.getMessage());
         }
     }
 

@@ -14,6 +14,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.colo.node.ReplicaNode;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -61,6 +62,12 @@ final class LocalReplica {
     @Nullable
     String failure() {
         return failure;
+    }
+
+    /// Returns the time since the first failure after the replica was last in sync.
+    Duration failingFor() {
+        long now = System.nanoTime();
+        return Duration.ofNanos(now - failingSince.orElse(now));
     }
 
     boolean isStarted() {

@@ -170,25 +170,28 @@ final class StatusBuilder {
                 members.stream().filter(it -> it.state().equals("in-sync")).count();
         VolumeStatus.Health health = health(volume, primary, inSync);
         long sizeBytes = primary.map(it -> it.facts().sizeBytes()).orElse(volume.sizeBytes());
+        ScrubReport scrub = new ScrubReport(view, volume);
         return new VolumeStatus(
                 volume.name(),
                 volume.id(),
                 sizeBytes,
                 volume.replicas(),
                 inSync,
-                health,
+                scrub.health(health),
                 primary.map(it -> it.facts().membership().primary()).orElse(null),
                 byHost.values().stream()
                         .mapToInt(HostReport.VolumeReport::clients)
                         .sum(),
                 view.catalog().guestOf(volume.name()).orElse(null),
                 new NbdUri(export, volume.name()).format(),
-                health == VolumeStatus.Health.HEALTHY
+                scrub.health(health) == VolumeStatus.Health.HEALTHY
                         && members.size() == volume.replicas()
                         && volume.hosts().size() == volume.replicas()
                         && sizeBytes >= volume.sizeBytes(),
                 members,
-                notes(volume, health, inSync, byHost));
+                scrub.status(),
+                Stream.concat(notes(volume, health, inSync, byHost).stream(), scrub.notes().stream())
+                        .toList());
     }
 
     private VolumeStatus.Replica replica(

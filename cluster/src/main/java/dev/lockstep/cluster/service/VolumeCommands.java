@@ -1,15 +1,17 @@
 package dev.lockstep.cluster.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.Placement;
-import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Caller;
@@ -81,20 +83,23 @@ final class VolumeCommands {
             long offset,
 
             @Argument(value = "Rewrite the ranges that differ.", otherwise = "false")
-            boolean repair) {}
+            boolean repair,
+
+            @Argument("With `repair`, the host whose data is right where no majority agrees.") @Nullable
+            String prefer) {}
 
     private interface Amendment {
         VolumeRecord apply(ClusterView view, VolumeRecord volume) throws IOException;
     }
 
     private final LocalHost host;
-    private final NodeHost nodes;
+    private final Scrubber scrubber;
     private final Peers peers;
     private final VolumeCreation creation;
 
-    VolumeCommands(LocalHost host, NodeHost nodes, Peers peers, VolumeCreation creation) {
+    VolumeCommands(LocalHost host, Scrubber scrubber, Peers peers, VolumeCreation creation) {
         this.host = host;
-        this.nodes = nodes;
+        this.scrubber = scrubber;
         this.peers = peers;
         this.creation = creation;
     }
@@ -143,13 +148,7 @@ final class VolumeCommands {
                         Named.class,
                         it -> host.attempt("delete the volume", it.name(), () -> delete(it.name()))),
                 new Command<>(
-                        "x-host-verify",
-                        "Runs `colo-verify` on this host's replica.",
-                        Verify.class,
-                        it -> nodes.execute(
-                                it.name(),
-                                "colo-verify",
-                                Json.object().put("offset", it.offset()).put("repair", it.repair()))),
+                        "x-host-verify", "Runs `colo-verify` on this host's replica.", Verify.class, this::verifyHere),
                 new Command<>(
                         "x-host-examine",
                         "Examines a pair's disk for `volume-adopt`.",
@@ -290,6 +289,9 @@ final class VolumeCommands {
         peers.awaitLeases(_ -> host.store().view().online().size() < request.replicas());
         amend(request.name(), (view, volume) -> {
             VolumeRecord next = volume.withReplicas(count(request.replicas()));
+            if (next.replicas() > volume.replicas()) {
+                new ScrubReport(view, volume).requireNoDifference();
+            }
             Placement placement = new Placement(view);
             VolumeRecord trial = placement.fill(next);
             if (next.replicas() > volume.replicas() && trial.hosts().size() < next.replicas()) {
@@ -307,6 +309,7 @@ final class VolumeCommands {
     }
 
     private static VolumeRecord move(ClusterView view, VolumeRecord volume, Move request) throws IOException {
+        new ScrubReport(view, volume).requireNoDifference();
         List<String> staying =
                 volume.hosts().stream().filter(it -> !it.equals(request.from())).toList();
         if (staying.size() == volume.hosts().size()) {
@@ -337,8 +340,30 @@ final class VolumeCommands {
                 .orElseThrow(() ->
                         new IOException("cannot verify the volume '%s': it has no primary; see `lockstep volume status`"
                                 .formatted(volume.name())));
-        return peers.execute(
-                primary.facts().membership().primary(), "x-host-verify", RecordJson.tree(request), VERIFY_TIMEOUT);
+        String target = primary.facts().membership().primary();
+        Optional<String> older = Feature.PREFERRED_COPY.obstacle(view, List.of(target));
+        if (request.prefer() != null && older.isPresent()) {
+            throw new IOException("cannot repair the volume '%s': %s".formatted(volume.name(), older.get()));
+        }
+        ObjectNode arguments = RecordJson.tree(request);
+        if (request.prefer() == null) {
+            // Earlier releases reject the argument.
+            arguments.remove("prefer");
+        }
+        return peers.execute(target, "x-host-verify", arguments, VERIFY_TIMEOUT);
+    }
+
+    private JsonNode verifyHere(Verify request) throws IOException, InterruptedException {
+        if (request.prefer() != null && !request.repair()) {
+            throw new IOException("cannot verify the volume: --prefer needs --repair");
+        }
+        ClusterView view = host.store().view();
+        return Json.of(scrubber.verify(
+                view,
+                find(view, request.name()),
+                request.prefer() == null
+                        ? VerifyRequest.of(request.offset(), request.repair())
+                        : VerifyRequest.preferring(request.offset(), request.prefer())));
     }
 
     private void delete(String name) throws IOException, InterruptedException {

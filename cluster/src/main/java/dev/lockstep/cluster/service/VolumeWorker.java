@@ -47,6 +47,7 @@ final class VolumeWorker {
     private final Peers peers;
     private final Supplier<Set<String>> lost;
     private final LocalReplica replica;
+    private final InPlaceRebuild rebuild;
     private final Loop loop;
 
     /// The volume that is served under the name; null if there is none.
@@ -62,6 +63,7 @@ final class VolumeWorker {
         this.peers = peers;
         this.lost = lost;
         replica = new LocalReplica(name, host, nodes);
+        rebuild = new InPlaceRebuild(host, peers, replica);
         loop = new Loop(name, this::run);
     }
 
@@ -134,6 +136,7 @@ final class VolumeWorker {
                 return advance(view, volume, node.get());
             }
             if (replica.failure() != null) {
+                rebuild.consider(view, volume);
                 return INTERVAL;
             }
         }

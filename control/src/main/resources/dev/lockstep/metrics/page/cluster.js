@@ -1,5 +1,5 @@
 // The sections for a cluster: its hosts, rebuilds, guests and volumes.
-import {badge, bytes, card, count, html, notice, progress} from './ui.js';
+import {badge, bytes, card, count, duration, html, notice, progress} from './ui.js';
 
 const TONES = {
   ok: ['online', 'healthy', 'in-sync', 'running'],
@@ -51,6 +51,14 @@ function guestsCard({guests = []}) {
   }));
 }
 
+function scrubCell({scrub}) {
+  return [
+    scrub.ageSeconds == null ? 'never' : `${duration(scrub.ageSeconds)} ago`,
+    scrub.repairedBytes > 0 && [' ', badge('warn', `repaired ${bytes(scrub.repairedBytes)}`)],
+    scrub.differingBytes > 0 && [' ', badge('bad', `differs in ${bytes(scrub.differingBytes)}`)],
+  ];
+}
+
 function volumesCard({volumes}) {
   const shown = volumes.toSorted((one, other) => one.settled - other.settled).slice(0, VOLUMES_SHOWN);
   const replica = each => [badge(tone(each.state), each.host + (each.state === 'in-sync' ? '' : `: ${each.state}`) + (each.leaving ? ', leaving' : '')), ' '];
@@ -63,6 +71,7 @@ function volumesCard({volumes}) {
       'Primary': volume => volume.primary,
       'Clients': volume => count(volume.clients),
       'Guest': volume => volume.guest,
+      'Last scrub': scrubCell,
       'Replicas': volume => volume.members.map(replica),
     }));
 }

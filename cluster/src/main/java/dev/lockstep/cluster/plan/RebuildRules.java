@@ -1,0 +1,48 @@
+package dev.lockstep.cluster.plan;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import java.time.Duration;
+import java.util.List;
+
+/// Decides whether a host replaces its failed replica with an empty one.
+///
+/// @hidden
+public final class RebuildRules {
+    /// How long a replica fails before its first rebuild, unless `replace-after` is shorter.
+    private static final long DELAY_SECONDS = 10;
+
+    /// Each rebuild quadruples the delay, this many times, so that a bad disk is not filled again and again.
+    private static final int BACKOFFS_MAX = 7;
+
+    private RebuildRules() {}
+
+    /// Whether the view calls for a rebuild in place. A spare host is preferred, because the disk may be bad. A replica
+    /// is kept while the others differ, because it may have the only good copy of those ranges.
+    ///
+    /// @param failing how long the replica has not been working
+    /// @param rebuilds how often the host's service has rebuilt it
+    public static boolean isDue(ClusterView view, String self, VolumeRecord volume, Duration failing, int rebuilds) {
+        if (!view.isCurrent() || volume.origin() != null || !volume.hosts().contains(self)) {
+            return false;
+        }
+        long delaySeconds = Math.min(DELAY_SECONDS, view.catalog().settings().replaceAfterSeconds());
+        return failing.toSeconds() >= delaySeconds << (2 * Math.min(rebuilds, BACKOFFS_MAX))
+                && view.membership(volume)
+                        .filter(it -> !it.inSync().contains(self))
+                        .isPresent()
+                && view.scrub(volume).differingBytes() == 0
+                && new Placement(view).choose(volume, List.of()).isEmpty();
+    }
+
+    /// Whether a volume can spare a host's replica: two others are in sync, or the other one of two.
+    ///
+    /// @param primary the facts that the volume's primary has just reported
+    public static boolean hasEnoughCopies(String self, VolumeRecord volume, NodeFacts primary) {
+        int needed = Math.max(primary.membership().minimum(), Math.min(2, volume.replicas() - 1));
+        return primary.primary()
+                && !primary.membership().inSync().contains(self)
+                && !primary.inSync().contains(self)
+                && primary.inSync().size() >= needed;
+    }
+}

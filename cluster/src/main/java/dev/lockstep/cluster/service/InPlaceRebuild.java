@@ -1,0 +1,57 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.RebuildRules;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Optional;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Deletes this host's replica of a volume if it keeps failing and no other host can take it. The worker then creates
+/// an
+/// empty one, which the primary resynchronises. Used only by the volume's worker.
+final class InPlaceRebuild {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private final LocalHost host;
+    private final Peers peers;
+    private final LocalReplica replica;
+    private int rebuilds;
+
+    InPlaceRebuild(LocalHost host, Peers peers, LocalReplica replica) {
+        this.host = host;
+        this.peers = peers;
+        this.replica = replica;
+    }
+
+    /// Deletes the failed replica, if [RebuildRules] allows that now.
+    void consider(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
+        Duration failing = replica.failingFor();
+        if (host.pool().fault() != null
+                || !RebuildRules.isDue(view, host.name(), volume, failing, rebuilds)
+                || host.pool().find(volume).isEmpty()) {
+            return;
+        }
+        String source = view.membership(volume).orElseThrow().primary();
+        Optional<HostReport.NodeReport> primary =
+                HostReport.primary(peers.reports(view, volume, source::equals).values(), view, volume);
+        ClusterView latest = host.store().refresh();
+        if (primary.isEmpty()
+                || primary.get().holdsWrites()
+                || !volume.equals(latest.catalog().volumes().get(volume.name()))
+                || !RebuildRules.isDue(latest, host.name(), volume, failing, rebuilds)
+                || !RebuildRules.hasEnoughCopies(
+                        host.name(), volume, primary.get().facts())) {
+            return;
+        }
+        LOG.warn(
+                "{}: rebuilding the failed replica on this host from {}, because no other host can take it",
+                volume.name(),
+                source);
+        replica.stop(volume);
+        host.pool().delete(volume);
+        rebuilds++;
+    }
+}

@@ -1,0 +1,55 @@
+package dev.lockstep.cluster.plan;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ScrubRecord;
+import dev.lockstep.cluster.catalog.ScrubRecord.Pass;
+import dev.lockstep.cluster.catalog.ScrubSettings;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+
+class ScrubScheduleTest {
+    private static final ScrubSettings DEFAULT = ScrubSettings.of(Catalog.EMPTY);
+    private static final long MINUTE = Duration.ofMinutes(1).toMillis();
+    private static final long DAY = Duration.ofDays(1).toMillis();
+    private static final long NOW = 1000 * DAY;
+
+    private static long due(long completedMs, Pass last, Pass current) {
+        return ScrubSchedule.dueMs(DEFAULT, new ScrubRecord(completedMs, last, current), NOW, NOW);
+    }
+
+    @Test
+    void the_schedule_follows_the_stored_record_and_not_the_start_of_the_service() {
+        assertEquals(NOW + 10 * MINUTE, due(0, Pass.NEW, Pass.NEW));
+        assertEquals(NOW + DAY, due(NOW - 6 * DAY, Pass.NEW, Pass.NEW));
+        assertEquals(NOW + 60 * MINUTE, due(NOW, new Pass(1, 0, 4096, List.of()), Pass.NEW));
+        assertEquals(NOW, due(0, Pass.NEW, new Pass(1, 0, 0, List.of())), "a scrub that is under way");
+        assertEquals(NOW, due(NOW + 100 * DAY, Pass.NEW, Pass.NEW), "a wrong clock");
+    }
+
+    @Test
+    void the_pause_keeps_the_rate_and_yields_to_slow_disks() {
+        assertEquals(Duration.ofMillis(900), ScrubSchedule.pause(DEFAULT, 32 << 20, Duration.ofMillis(100)));
+        assertEquals(Duration.ofSeconds(3), ScrubSchedule.pause(DEFAULT, 1 << 20, Duration.ofSeconds(3)));
+    }
+
+    @Test
+    void a_scrub_is_overdue_after_a_missed_interval_unless_scrubbing_is_off() {
+        ScrubRecord old = new ScrubRecord(NOW - 16 * DAY, Pass.NEW, Pass.NEW);
+        assertTrue(ScrubSchedule.isOverdue(DEFAULT, old, NOW));
+        assertFalse(ScrubSchedule.isOverdue(DEFAULT, old, NOW - 2 * DAY));
+        assertFalse(ScrubSchedule.isOverdue(new ScrubSettings(0, 1 << 20), old, NOW));
+    }
+
+    @Test
+    void invalid_settings_are_reported_and_do_not_stop_the_scrubbing() {
+        Catalog catalog = Catalog.of(Map.of(ScrubSettings.KEY, "{\"bytesPerSecond\": 0}"));
+        assertTrue(catalog.faults().containsKey(ScrubSettings.KEY));
+        assertEquals(DEFAULT, ScrubSettings.of(catalog));
+    }
+}

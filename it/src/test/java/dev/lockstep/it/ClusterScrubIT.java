@@ -1,0 +1,237 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.SIZE;
+import static dev.lockstep.it.TestCluster.assertRejected;
+import static dev.lockstep.it.TestCluster.assertWritten;
+import static dev.lockstep.it.TestCluster.write;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.VolumeStatus.Health;
+import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// A cluster that finds and repairs damaged replicas by itself.
+@NeedsPeers
+class ClusterScrubIT {
+    private static final int BLOCK = 4096;
+
+    @TempDir
+    Path directory;
+
+    private static Path file(TestCluster cluster, String host, VolumeStatus volume, String name) {
+        return cluster.pool(host).resolve(volume.name() + "@" + volume.id()).resolve(name);
+    }
+
+    private static void rot(TestCluster cluster, String host, VolumeStatus volume, long block) throws IOException {
+        try (var image =
+                new RandomAccessFile(file(cluster, host, volume, "disk.raw").toFile(), "rw")) {
+            image.seek(block * BLOCK + 100);
+            image.writeBytes("rot");
+        }
+    }
+
+    private static void assertStored(TestCluster cluster, String host, VolumeStatus volume, int... blocks)
+            throws IOException {
+        try (var image =
+                new RandomAccessFile(file(cluster, host, volume, "disk.raw").toFile(), "r")) {
+            for (int block : blocks) {
+                image.seek((long) block * BLOCK + 100);
+                assertEquals((byte) block, image.readByte(), host + ", block " + block);
+            }
+        }
+    }
+
+    private static void scrubEvery(TestCluster cluster, long seconds) throws Exception {
+        JsonNode _ = cluster.on("a").configure(Json.object().put("scrub-interval", seconds));
+    }
+
+    private static List<String> secondaries(VolumeStatus volume) {
+        return TestCluster.members(volume).stream()
+                .filter(host -> !host.equals(volume.primary()))
+                .toList();
+    }
+
+    @Test
+    void rot_is_outvoted_and_two_replicas_wait_for_the_operator() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            VolumeStatus three = cluster.on("a").create("three", SIZE, 3);
+            VolumeStatus two = cluster.on("a").create("two", SIZE, 2);
+            for (VolumeStatus volume : List.of(three, two)) {
+                try (RemoteDevice disk = cluster.open("a", volume.name())) {
+                    write(disk, 1);
+                    write(disk, 2);
+                }
+                rot(cluster, Objects.requireNonNull(volume.primary()), volume, 1);
+            }
+            rot(cluster, secondaries(three).getFirst(), three, 1000);
+            scrubEvery(cluster, 1);
+
+            VolumeStatus repaired =
+                    cluster.awaitVolume("b", "three", it -> it.scrub().ageSeconds() != null);
+            assertEquals(Health.HEALTHY, repaired.health());
+            try (RemoteDevice disk = cluster.open("a", "three")) {
+                assertWritten(disk, 1, 2);
+            }
+            assertEquals(
+                    0,
+                    cluster.on("a").verify("three", 0, false).path("differing").size());
+
+            VolumeStatus undecided =
+                    cluster.awaitVolume("b", "two", it -> it.scrub().differingBytes() == BLOCK);
+            assertEquals(Health.DEGRADED, undecided.health());
+            cluster.awaitAttention("c", "lockstep volume verify two --repair --prefer HOST");
+            assertFalse(undecided.settled());
+            assertRejected(
+                    "--prefer HOST",
+                    () -> cluster.on("b").move("two", secondaries(two).getFirst(), null));
+            String good = secondaries(two).getFirst();
+            assertStored(cluster, good, two, 1, 2);
+
+            scrubEvery(cluster, 0);
+            cluster.awaitVolume(
+                    Objects.requireNonNull(two.primary()),
+                    "two",
+                    it -> it.scrub().obstacle() != null);
+            assertRejected("choose one of", () -> cluster.on("a").repair("two", 0, "nobody"));
+            for (long at = 0; at < SIZE; ) {
+                at = cluster.on("a").repair("two", at, good).path("endBytes").asLong();
+            }
+            VolumeStatus settled = cluster.awaitVolume("c", "two", it -> it.health() == Health.HEALTHY);
+            assertEquals(List.of(), settled.notes());
+            assertStored(cluster, Objects.requireNonNull(two.primary()), two, 1, 2);
+
+            cluster.on("a").delete("two");
+            cluster.on("a").delete("three");
+            await().atMost(Duration.ofSeconds(90))
+                    .until(() -> cluster.service("a").store().view().scrubs().isEmpty());
+        }
+    }
+
+    @Test
+    void a_scrub_continues_after_a_failover_and_its_result_survives_a_restart() throws Exception {
+        int size = 64 << 20;
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            VolumeStatus volume = cluster.on("a").create("vm1", size, 3);
+            String first = Objects.requireNonNull(volume.primary());
+            String other = secondaries(volume).getFirst();
+            try (RemoteDevice disk = cluster.open(other, "vm1")) {
+                ByteBuffer data = ByteBuffer.allocate(1 << 20).put(0, (byte) 1);
+                for (int at = 0; at < size; at += data.capacity()) {
+                    disk.write(at, data.clear(), Set.of());
+                }
+                disk.flush();
+            }
+            rot(cluster, other, volume, 0);
+            JsonNode _ = cluster.on(other)
+                    .configure(Json.object().put("scrub-interval", 1).put("scrub-rate", 1 << 20));
+            cluster.awaitVolume(other, "vm1", it -> it.scrub().progressBytes() > 0);
+            // Only a scrub that is under way continues with this interval.
+            JsonNode _ = cluster.on(other).configure(Json.object().put("scrub-interval", 86_400));
+            cluster.stop(first);
+            JsonNode _ = cluster.on(other).configure(Json.object().put("scrub-rate", 1 << 30));
+
+            VolumeStatus done =
+                    cluster.awaitVolume(other, "vm1", it -> it.scrub().ageSeconds() != null);
+            assertEquals(List.of(other), done.scrub().repairedHosts(), "the finding of the first primary");
+            ClusterService _ = cluster.start(first);
+            assertEquals(
+                    BLOCK,
+                    cluster.awaitVolume(first, "vm1", VolumeStatus::settled)
+                            .scrub()
+                            .repairedBytes());
+        }
+    }
+
+    @Test
+    void a_replica_that_cannot_start_is_rebuilt_in_place() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            List<String> damages = List.of("corrupt-state", "no-state", "dangling-image", "no-image");
+            List<VolumeStatus> volumes = new ArrayList<>();
+            for (String name : damages) {
+                volumes.add(cluster.on("a").create(name, SIZE, 3));
+                try (RemoteDevice disk = cluster.open("a", name)) {
+                    write(disk, 1);
+                }
+            }
+            cluster.on("a").setReplaceAfter(Duration.ofSeconds(1));
+            cluster.stop("c");
+            for (String slot : List.of("state.0", "state.1")) {
+                Files.writeString(file(cluster, "c", volumes.get(0), slot), "garbage");
+                Files.delete(file(cluster, "c", volumes.get(1), slot));
+            }
+            Files.delete(file(cluster, "c", volumes.get(2), "disk.raw"));
+            Files.createSymbolicLink(file(cluster, "c", volumes.get(2), "disk.raw"), directory.resolve("gone"));
+            Files.delete(file(cluster, "c", volumes.get(3), "disk.raw"));
+            for (String name : damages) {
+                cluster.awaitVolume("a", name, it -> it.inSync() == 2);
+            }
+
+            ClusterService _ = cluster.start("c");
+            for (VolumeStatus volume : volumes) {
+                cluster.awaitVolume("a", volume.name(), VolumeStatus::settled);
+                assertStored(cluster, "c", volume, 1);
+            }
+        }
+    }
+
+    @Test
+    void a_volume_of_10_tib_is_created_grown_rebuilt_and_verified() throws Exception {
+        long size = 10L << 40;
+        int[] blocks =
+                IntStream.range(0, 20).map(index -> index * 100_000_000 + 1).toArray();
+        try (TestCluster cluster = new TestCluster(directory)) {
+            for (String host : List.of("a", "b", "c")) {
+                cluster.join(cluster.configure(host, 10 * size, "key", cluster.etcd.arbiterOptions()));
+            }
+            VolumeStatus volume = cluster.on("a").create("vm1", size, 3);
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                for (int block : blocks) {
+                    write(disk, block);
+                }
+            }
+            assertEquals(
+                    size / 2 * 3, cluster.on("a").resize("vm1", size / 2 * 3).sizeBytes());
+            cluster.awaitVolume("a", "vm1", VolumeStatus::settled);
+
+            cluster.stop("c");
+            Files.delete(file(cluster, "c", volume, "disk.raw"));
+            cluster.awaitVolume("a", "vm1", it -> it.inSync() == 2);
+            ClusterService _ = cluster.start("c");
+            cluster.awaitVolume("a", "vm1", VolumeStatus::settled);
+            assertStored(cluster, "c", volume, blocks);
+
+            cluster.crash("b");
+            cluster.awaitVolume("a", "vm1", it -> it.inSync() == 2);
+            ClusterService _ = cluster.start("b");
+            cluster.awaitVolume("a", "vm1", VolumeStatus::settled);
+
+            rot(cluster, "b", volume, (size + BLOCK) / BLOCK);
+            int steps = 0;
+            for (long at = 0; at < size / 2 * 3; steps++) {
+                at = cluster.on("a").verify("vm1", at, true).path("endBytes").asLong();
+            }
+            assertTrue(steps <= 2 * blocks.length, steps + " steps");
+            cluster.awaitVolume("a", "vm1", it -> it.scrub().repairedBytes() == BLOCK);
+        }
+    }
+}
