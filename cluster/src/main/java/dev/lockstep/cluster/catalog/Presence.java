@@ -5,7 +5,7 @@ import org.jspecify.annotations.Nullable;
 
 /// What a running host publishes under its lease. It is rewritten only after a significant change.
 ///
-/// @param freeBytes the free space of its pool, to within about 10 %
+/// @param freeBytes the free space of its pool, to within about 10 %; 0 if it is too full for new replicas
 /// @param poolFault why its pool cannot be used; null if it can
 /// @param failedVolumes the IDs of the volumes whose replica has not been running for `replace-after`
 /// @param newerCatalog a version above etcd's if etcd lacks changes that the host has seen; otherwise 0

@@ -66,8 +66,9 @@ public final class Placement {
         long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : bytes);
         return Optional.ofNullable(view.online().get(host.name()))
                 .filter(presence -> presence.freeBytes() < needed)
-                .map(presence ->
-                        "%s has only %d MiB free in its pool".formatted(host.name(), presence.freeBytes() >> 20));
+                .map(presence -> presence.freeBytes() == 0
+                        ? "the pool of %s is full or nearly full".formatted(host.name())
+                        : "%s has only %d MiB free in its pool".formatted(host.name(), presence.freeBytes() >> 20));
     }
 
     /// Describes why the hosts without a replica of a volume cannot receive one.

@@ -1,12 +1,13 @@
 package dev.lockstep.cluster.pool;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import java.io.File;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -213,9 +214,25 @@ public final class DirectoryPool implements Pool {
     @Override
     public Space space() throws IOException {
         requirePresent();
-        // FileStore would parse the mount table at each call.
-        File file = directory.toFile();
-        return new Space(file.getTotalSpace(), file.getUsableSpace());
+        return Space.of(directory);
+    }
+
+    @Override
+    public long usedBytes(VolumeRecord volume) throws IOException {
+        Optional<Path> image = find(volume).map(Replica::image).filter(Files::isRegularFile);
+        if (image.isEmpty()) {
+            return 0;
+        }
+        try (FileDevice file =
+                FileDevice.open(FileOptions.of(image.get()).asReadOnly().with(FileOptions.Locking.OFF))) {
+            return file.allocatedBytes();
+        }
+    }
+
+    @Override
+    public boolean isThin(VolumeRecord volume) throws IOException {
+        Optional<Path> adopted = find(volume).map(Replica::image).filter(Files::isSymbolicLink);
+        return adopted.isEmpty() || (Files.isRegularFile(adopted.get()) && usedBytes(volume) < volume.sizeBytes());
     }
 
     @Override

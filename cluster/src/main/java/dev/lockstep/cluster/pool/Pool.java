@@ -2,6 +2,7 @@ package dev.lockstep.cluster.pool;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import java.io.File;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Map;
@@ -17,7 +18,33 @@ public interface Pool {
     record Replica(Path image, String format, Path state) {}
 
     /// The size and the free space of a pool, in bytes.
-    record Space(long totalBytes, long freeBytes) {}
+    record Space(long totalBytes, long freeBytes) {
+        private static final long RESERVE_BYTES_MAX = 1L << 30;
+        private static final int RESERVE_FRACTION = 16;
+        private static final int WRITE_BYTES = 32 << 20;
+
+        /// Measures the file system of a file. Both numbers are 0 if that fails.
+        public static Space of(Path path) {
+            // FileStore would parse the mount table at each call.
+            File file = path.toFile();
+            return new Space(file.getTotalSpace(), file.getUsableSpace());
+        }
+
+        /// Returns how much the clients' writes leave free, for state files, the catalog and an etcd.
+        public long reserveBytes() {
+            return Math.min(totalBytes / RESERVE_FRACTION, RESERVE_BYTES_MAX);
+        }
+
+        /// Whether so little is left above the reserve that ordinary writes fail.
+        public boolean isFull() {
+            return totalBytes > 0 && freeBytes - reserveBytes() < Math.min(reserveBytes() / 2, WRITE_BYTES);
+        }
+
+        /// Returns how much a new replica or an import may take.
+        public long copyBytes() {
+            return Math.max(0, freeBytes - 2 * reserveBytes());
+        }
+    }
 
     /// Returns the replica of a volume, if the pool has one.
     Optional<Replica> find(VolumeRecord volume) throws IOException;
@@ -30,6 +57,13 @@ public interface Pool {
 
     /// Deletes the replica of a volume, if the pool has one.
     void delete(VolumeRecord volume) throws IOException;
+
+    /// Returns the space that the replica of a volume takes; 0 if there is none, or it is a block device.
+    long usedBytes(VolumeRecord volume) throws IOException;
+
+    /// Whether writes to the replica of a volume may allocate space. Those to a preallocated image or a block device
+    /// that was adopted do not.
+    boolean isThin(VolumeRecord volume) throws IOException;
 
     /// Returns the location of each replica, by the ID of its volume.
     Map<String, String> list() throws IOException;

@@ -127,8 +127,9 @@ final class HostPool implements AutoCloseable {
     private Optional<Catalog> read() {
         try {
             space = pool.space();
-            if (Math.abs(space.freeBytes() - roundedFreeBytes) > roundedFreeBytes * FREE_STEP) {
-                roundedFreeBytes = space.freeBytes();
+            long offered = space.copyBytes() == 0 ? 0 : space.freeBytes();
+            if (Math.abs(offered - roundedFreeBytes) > roundedFreeBytes * FREE_STEP) {
+                roundedFreeBytes = offered;
             }
             Catalog found = saved;
             if (found == null || !pool.hasCatalog()) {
@@ -195,7 +196,7 @@ final class HostPool implements AutoCloseable {
         return space;
     }
 
-    /// Returns the free space to within about 10 %.
+    /// Returns the free space to within about 10 %; 0 if the pool is too full for new replicas.
     long roundedFreeBytes() {
         return roundedFreeBytes;
     }
@@ -209,6 +210,17 @@ final class HostPool implements AutoCloseable {
 
     Optional<Pool.Replica> find(VolumeRecord volume) throws IOException, InterruptedException {
         return use(() -> pool.find(volume), UNLIMITED);
+    }
+
+    long usedBytes(VolumeRecord volume) throws IOException, InterruptedException {
+        if (isHung()) {
+            throw new IOException(HUNG);
+        }
+        return use(() -> pool.usedBytes(volume), LIST_TIMEOUT);
+    }
+
+    boolean isThin(VolumeRecord volume) throws IOException, InterruptedException {
+        return use(() -> pool.isThin(volume), UNLIMITED);
     }
 
     /// Creates a replica, or adopts the image that the volume's origin names for this host.

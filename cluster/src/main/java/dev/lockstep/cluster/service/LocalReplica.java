@@ -3,6 +3,7 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.DiskState;
@@ -38,12 +39,19 @@ final class LocalReplica {
     private static final long RESTART_NANOS_MIN = TimeUnit.SECONDS.toNanos(2);
     private static final long START_NANOS_MAX = TimeUnit.SECONDS.toNanos(30);
     private static final long IMAGE_CHECK_NANOS = TimeUnit.SECONDS.toNanos(10);
+    private static final String NO_SPACE =
+            "its pool has no space for the replica, which catches up when there is; add space, or run `lockstep volume move`";
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final String name;
     private final LocalHost host;
     private final NodeHost nodes;
+    private final Peers peers;
     private volatile @Nullable String failure;
+
+    /// The reserve that the running replica keeps; null if its writes allocate nothing.
+    private volatile @Nullable Reserve reserve;
+
     private boolean started;
 
     /// The [System#nanoTime] of the first failure since the replica was last in sync.
@@ -52,16 +60,23 @@ final class LocalReplica {
     private long failedNanos;
     private long checkedNanos;
 
-    LocalReplica(String name, LocalHost host, NodeHost nodes) {
+    LocalReplica(String name, LocalHost host, NodeHost nodes, Peers peers) {
         this.name = name;
         this.host = host;
         this.nodes = nodes;
+        this.peers = peers;
     }
 
     /// Returns why the replica does not work; null if it does, or there is none.
     @Nullable
     String failure() {
-        return failure;
+        return failure == null && lacksSpace() ? NO_SPACE : failure;
+    }
+
+    /// Whether the volume continues without this replica because its pool is full.
+    private boolean lacksSpace() {
+        Reserve kept = reserve;
+        return kept != null && kept.isExhausted() && ReplicaSpace.isLeftOut(host.name(), nodes.replica(name));
     }
 
     /// Returns the time since the first failure after the replica was last in sync.
@@ -92,12 +107,12 @@ final class LocalReplica {
             }
             failure = String.valueOf(e.getMessage());
             failedNanos = now;
-            failingSince = OptionalLong.of(failingSince.orElse(now));
         }
-        if (failure == null) {
+        if (failure() == null) {
             host.clearFailing(volume.id());
         } else {
-            host.setFailing(volume.id(), failingSince.orElse(now));
+            failingSince = OptionalLong.of(failingSince.orElse(now));
+            host.setFailing(volume.id(), failingSince.getAsLong());
         }
         return nodes.replica(name).filter(_ -> failure == null);
     }
@@ -111,15 +126,25 @@ final class LocalReplica {
         nodes.stopReplica(name);
         Optional<Pool.Replica> found = host.pool().find(volume);
         if (found.isPresent() || volume.hosts().contains(host.name())) {
+            if (found.isEmpty()) {
+                ReplicaSpace.requireRoom(peers, host.store().view(), volume, host.name());
+            }
             Pool.Replica files = found.isPresent() ? found.get() : host.pool().create(volume);
             // A volume has a limited number of members, and the list must have this host.
             List<Member> listed = members.stream()
                     .filter(it ->
                             it.name().equals(host.name()) || volume.hosts().contains(it.name()))
                     .toList();
+            Reserve kept = host.pool().isThin(volume)
+                    ? new Reserve(
+                            () -> Pool.Space.of(files.image()),
+                            () -> ReplicaSpace.purpose(host.store().view(), host.name(), volume, nodes.replica(name)))
+                    : null;
+            reserve = kept;
             ReplicaNode _ =
                     nodes.startReplica(nodes.replicaOptions(name, Disks.lone(files.image(), files.format()), listed)
                             .state(files.state())
+                            .diskDecorator(disk -> kept == null ? disk : kept.guard(disk))
                             .heartbeatTimeout(host.config().heartbeatTimeout())
                             .build());
             started = true;
@@ -132,11 +157,15 @@ final class LocalReplica {
         ReplicaNode node = nodes.replica(name)
                 .orElseThrow(() -> new IOException(nodes.failure(name).orElse("it has stopped")));
         Status status = node.status();
-        if (status.health() != null && status.health().disk() == DiskState.FAILED) {
+        Reserve kept = reserve;
+        // A primary with a full pool hands over as after a disk failure, and rejoins without a restart.
+        boolean full = kept != null && kept.isExhausted() && status.state() != State.FAILED;
+        if (!full && status.health() != null && status.health().disk() == DiskState.FAILED) {
             throw new IOException(Objects.requireNonNullElse(status.error(), "its disk has failed"));
         }
         if (status.state() == State.RUNNING) {
             failingSince = OptionalLong.empty();
+            Optional.ofNullable(kept).ifPresent(Reserve::reset);
             // Only while other copies are in sync: an open image that was deleted can still be the source of a rebuild.
             if (now - checkedNanos >= IMAGE_CHECK_NANOS
                     && node.membership().filter(it -> it.inSync().size() > 1).isPresent()) {
@@ -158,6 +187,7 @@ final class LocalReplica {
     void forget(VolumeRecord volume) {
         started = false;
         failure = null;
+        reserve = null;
         failingSince = OptionalLong.empty();
         host.clearFailing(volume.id());
     }

@@ -130,10 +130,8 @@ final class StatusBuilder {
         }
         if (report.poolFault() != null) {
             notes.add("host %s: %s".formatted(host.name(), report.poolFault()));
-        } else if (report.freeBytes() < report.totalBytes() / 20) {
-            notes.add("host %s has less than 5 %% of its pool free; add space, or move volumes away"
-                    .formatted(host.name()));
         }
+        ReplicaSpace.hostNote(host.name(), report).ifPresent(notes::add);
         report.orphans()
                 .forEach(path -> notes.add(
                         "host %s has the replica %s, which is not in the catalog; it is kept until you delete it"
@@ -247,6 +245,7 @@ final class StatusBuilder {
         byHost.forEach((host, report) -> Stream.of(report.failure(), report.obstacle())
                 .filter(Objects::nonNull)
                 .forEach(reason -> notes.add("on %s: %s".formatted(host, reason))));
+        ReplicaSpace.volumeNote(volume, reports).ifPresent(notes::add);
         if (view.isCurrent()
                 && volume.origin() == null
                 && view.membership(volume).isEmpty()) {

@@ -199,7 +199,11 @@ final class VolumeCommands {
             caller.whenGone(() -> creation.abandon(id));
         }
         // This host can see the complete in-sync set in etcd before the primary has received etcd's reply.
-        VolumeStatus _ = poll(request.name(), it -> it.inSync() >= it.replicas(), IN_SYNC_TIMEOUT);
+        VolumeStatus _ = poll(request.name(), VolumeCommands::isInSync, IN_SYNC_TIMEOUT);
+    }
+
+    private static boolean isInSync(VolumeStatus status) {
+        return status.inSync() >= status.replicas();
     }
 
     private static int count(long replicas) {
@@ -208,6 +212,14 @@ final class VolumeCommands {
 
     private void endImport(EndImport request) throws IOException, InterruptedException {
         if (request.keep()) {
+            // A replica that has lacked space would otherwise take the reserve of its pool once the volume is complete.
+            Predicate<VolumeStatus> failed = it ->
+                    it.members().stream().anyMatch(member -> member.state().equals("failed"));
+            VolumeStatus imported = poll(request.name(), failed.or(VolumeCommands::isInSync), IN_SYNC_TIMEOUT);
+            if (failed.test(imported)) {
+                creation.discard(request.id());
+                throw new IOException(String.join("; ", imported.notes()) + "; the volume is deleted");
+            }
             creation.end(request.name(), request.id());
         } else {
             creation.discard(request.id());
@@ -308,7 +320,7 @@ final class VolumeCommands {
         amend(request.name(), (view, volume) -> move(view, volume, request));
     }
 
-    private static VolumeRecord move(ClusterView view, VolumeRecord volume, Move request) throws IOException {
+    private VolumeRecord move(ClusterView view, VolumeRecord volume, Move request) throws IOException {
         new ScrubReport(view, volume).requireNoDifference();
         List<String> staying =
                 volume.hosts().stream().filter(it -> !it.equals(request.from())).toList();
@@ -329,6 +341,7 @@ final class VolumeCommands {
         if (obstacle.isPresent()) {
             throw new IOException(obstacle.get() + "; choose another host");
         }
+        ReplicaSpace.requireRoom(peers, view, volume, to);
         return placement.add(volume.withHosts(staying), to);
     }
 

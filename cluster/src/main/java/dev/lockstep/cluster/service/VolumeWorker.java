@@ -62,7 +62,7 @@ final class VolumeWorker {
         this.nodes = nodes;
         this.peers = peers;
         this.lost = lost;
-        replica = new LocalReplica(name, host, nodes);
+        replica = new LocalReplica(name, host, nodes, peers);
         rebuild = new InPlaceRebuild(host, peers, replica);
         loop = new Loop(name, this::run);
     }

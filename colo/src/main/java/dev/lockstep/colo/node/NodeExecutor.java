@@ -202,6 +202,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     @Override
     public void installed(ReplicaState node) {
         watch.setHasSuccessor(node.hasSuccessor());
+        watch.setMayBeFull(node.membership().isPresent());
         if (!rebuilding) {
             path.installed(node);
         }

@@ -47,6 +47,7 @@ final class WatchedDisk {
     private volatile Failure lastFailure = Failure.NO_RANGE;
     private volatile boolean hasSuccessor;
     private volatile boolean sharesEventLoops;
+    private volatile boolean mayBeFull;
 
     /// @param abandonsReads whether reads can be abandoned, which costs each blocking read one copy
     /// @param flushPeer flushes the secondary's disk, and posts the event for a failure before it returns
@@ -60,6 +61,11 @@ final class WatchedDisk {
     /// Sets whether a failure would move the primary role to the peer.
     void setHasSuccessor(boolean hasSuccessor) {
         this.hasSuccessor = hasSuccessor;
+    }
+
+    /// Sets whether a write that lacks space is only an error, which the primary of a volume with members settles.
+    void setMayBeFull(boolean mayBeFull) {
+        this.mayBeFull = mayBeFull;
     }
 
     /// Keeps all writes off the event loops, because a write that hangs there would stop other volumes.
@@ -311,8 +317,10 @@ final class WatchedDisk {
         }
 
         private void failed(Failure range, BlockException error) {
-            if (!abandoned && isFault(error)) {
-                report(range, error.getMessage(), range.length() == 0 || Flusher.isPermanent(error));
+            boolean losesWrites = range.length() == 0 || Flusher.isPermanent(error);
+            boolean isFull = mayBeFull && error.kind() == Kind.NO_SPACE && range.write() && !losesWrites;
+            if (!abandoned && isFault(error) && !isFull) {
+                report(range, error.getMessage(), losesWrites);
             }
         }
 

@@ -22,6 +22,9 @@ final class AttachedPeer {
     /// show that the peer has the other writes.
     volatile boolean hasRecentWrites;
 
+    /// Whether the member's previous session has ended for lack of space.
+    volatile boolean lackedSpace;
+
     /// The throttle of the peer's latest resync, which takes note of the guest's requests.
     volatile ResyncThrottle throttle = new ResyncThrottle();
 

@@ -27,7 +27,7 @@ import org.jspecify.annotations.Nullable;
 /// **Acknowledgement.** Reads come from the local disk. A write, zero, discard or flush goes to all disks at once, and
 /// is acknowledged when they have finished it and the [Acknowledgement] is met. A local failure is thrown to the
 /// caller. A failure of a peer is reported to the runtime, and the request waits for its decision. A waiting request
-/// is sent to each required peer that is attached later.
+/// is sent to each required peer that is attached later. With members, [FullDisks] handles a lack of space.
 ///
 /// **Order.** A write takes two locks on its range. It holds the first until it may be acknowledged, and reads share
 /// that lock. Overlapping writes therefore reach all disks in the same order, and a read never returns data that a
@@ -45,6 +45,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     private static final int INLINE_BYTES_MAX = 16 << 10;
 
     final LocalCopy localCopy;
+    final FullDisks fullDisks;
 
     private final Gate local;
     private final PairListener listener;
@@ -67,6 +68,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         this.outOfSync = disk.outOfSync();
         this.inFlight = outOfSync.ranges;
         this.localCopy = new LocalCopy(disk, this::peersInSync, listener);
+        this.fullDisks = new FullDisks(disk, ackPolicy, listener);
     }
 
     @Override
@@ -433,7 +435,8 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Tracks a finished write as out of sync until the next flush. A peer that failed it is failed first, so that no
     /// flush can succeed there and clear the range.
-    private void track(ReplicatedRequest request, long offset, long length) {
+    private void track(ReplicatedRequest request, long offset, long length) throws BlockException {
+        fullDisks.settle(request, offset, length);
         request.loseFailedPeers(listener);
         if (!request.refused()) {
             outOfSync.add(offset, length);
@@ -449,6 +452,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (failure != null) {
             if (!request.refused()) {
                 listener.localFailed(request.failure(failure));
+                fullDisks.handOverIfFull(request.failure(failure));
             }
             throw failure;
         }

@@ -24,4 +24,14 @@ interface PairListener {
     /// Called when the local disk fails a write or a flush, before the guest receives the error. The disks may
     /// differ until [PairDevice#reconcile] has run. Also called for a read that a peer has answered instead.
     void localFailed(Failure failure);
+
+    /// Called when the local disk of a volume with members lacks the space to stay equal to the others.
+    default void localFull(Failure failure) {
+        localFailed(failure);
+    }
+
+    /// Called when a write fails because too few members have space for it. All disks are equal.
+    default void rejected(Failure failure) {
+        localFailed(failure);
+    }
 }

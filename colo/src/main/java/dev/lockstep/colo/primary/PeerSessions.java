@@ -14,10 +14,12 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiPredicate;
@@ -46,6 +48,9 @@ final class PeerSessions {
 
     /// The sessions that are attached or are to be, each with the name of its member.
     private final Map<Nonce, String> wanted = new HashMap<>();
+
+    /// The members whose last session has ended for lack of space. Guarded by `lock`.
+    private final Set<String> full = new HashSet<>();
 
     private final Map<Nonce, ResyncTask> resyncs = new ConcurrentHashMap<>();
 
@@ -82,6 +87,7 @@ final class PeerSessions {
         try {
             if (wanted.containsKey(session) && device.failure() == null && device.size() >= pair.size()) {
                 AttachedPeer peer = new AttachedPeer(session, member, nodes.attach(member, device));
+                peer.lackedSpace = full.remove(member);
                 pair.attach(peer);
                 return peer;
             }
@@ -118,6 +124,9 @@ final class PeerSessions {
     void lost(Nonce session, BlockException cause) {
         locked(() -> peer(session).filter(_ -> wanted.containsKey(session)).ifPresent(peer -> {
             boolean _ = peer.lose(cause);
+            if (cause.kind() == Kind.NO_SPACE) {
+                full.add(peer.member);
+            }
             post.accept(new Event.RemoteFailed(Optional.of(session), reason(cause)));
         }));
     }

@@ -14,6 +14,7 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -159,6 +160,7 @@ public final class PrimaryExecutor implements AutoCloseable {
     public void installed(ReplicaState node) {
         pair.permit(node.acknowledgement());
         mode = node.mode();
+        pair.fullDisks.minimum = node.membership().map(Membership::minimum).orElse(0);
         pair.diskFailed = node.diskState() == DiskState.FAILED;
         verifier.setMembership(node.membership());
         for (AttachedPeer peer : pair.peers()) {
@@ -202,12 +204,29 @@ public final class PrimaryExecutor implements AutoCloseable {
         }
 
         @Override
-        public void localFailed(Failure failure) {
-            boolean answered = failure.operation() == QuorumEvent.Operation.READ;
+        public void localFull(Failure failure) {
+            post.accept(new Event.DiskFailed(reason(failure.cause()), false));
+        }
+
+        @Override
+        public void rejected(Failure failure) {
+            if (mayWarn()) {
+                LOG.warn("{}", reason(failure.cause()));
+            }
+            reports.accept(new QuorumEvent.Failure(nodes.pair(), failure.offset(), failure.length()));
+        }
+
+        /// Permits one warning a second, because a guest retries thousands of times.
+        private boolean mayWarn() {
             long now = System.nanoTime();
             long before = warnedNanos.get();
-            // At most once a second, because a guest retries thousands of times.
-            if (now - before >= WARN_INTERVAL_NANOS && warnedNanos.compareAndSet(before, now)) {
+            return now - before >= WARN_INTERVAL_NANOS && warnedNanos.compareAndSet(before, now);
+        }
+
+        @Override
+        public void localFailed(Failure failure) {
+            boolean answered = failure.operation() == QuorumEvent.Operation.READ;
+            if (mayWarn()) {
                 LOG.warn(
                         answered
                                 ? "the local disk failed a read; rewriting the range from another member: {}"

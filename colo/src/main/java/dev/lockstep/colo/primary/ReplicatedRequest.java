@@ -9,6 +9,7 @@ import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import dev.lockstep.colo.machine.Nonce;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// One request on several disks: started on every peer, run locally, then awaited on the peers. Failures are
@@ -157,6 +158,13 @@ final class ReplicatedRequest {
         return part != null && part.failure == null;
     }
 
+    /// Returns why the peer of a session failed the request; null if it did not, or did not receive it.
+    @Nullable
+    BlockException failureOf(Nonce session) {
+        Part part = part(session);
+        return part == null ? null : part.failure;
+    }
+
     private @Nullable Part part(Nonce session) {
         for (Part part : parts) {
             if (part.peer.session.equals(session)) {
@@ -168,8 +176,13 @@ final class ReplicatedRequest {
 
     /// Marks the peers that failed the request as lost.
     ReplicatedRequest loseFailedPeers(PairListener listener) {
+        return loseFailedPeers(listener, _ -> true);
+    }
+
+    /// Marks the chosen peers as lost if they failed the request.
+    ReplicatedRequest loseFailedPeers(PairListener listener, Predicate<AttachedPeer> chosen) {
         for (Part part : parts) {
-            if (part.failure != null) {
+            if (part.failure != null && chosen.test(part.peer)) {
                 part.peer.lose(failure(part.failure), listener);
             }
         }

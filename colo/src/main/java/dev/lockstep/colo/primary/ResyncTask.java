@@ -93,6 +93,9 @@ final class ResyncTask {
         uncopied = pair.outOfSync().tracking().beginResync(peerRegions);
         replica.hasRecentWrites = true;
         totalBytes = OutOfSyncTracker.bytes(uncopied, pair.size());
+        if (replica.lackedSpace) {
+            FullDisks.releaseHoles(pair, io, uncopied);
+        }
         Periodic saving = new Periodic("colo-copy-save", SAVE_INTERVAL, this::saveOrStop);
         try {
             copy.run();

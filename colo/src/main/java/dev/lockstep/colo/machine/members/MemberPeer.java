@@ -64,6 +64,9 @@ public final class MemberPeer extends PeerState {
     /// From when the next session may be tried.
     long retryNanos;
 
+    /// How many sessions have been lost since the member was last equal.
+    int failedSessions;
+
     /// Whether the next session may overwrite a disk of another volume.
     boolean force;
 

@@ -26,6 +26,12 @@ import java.util.Set;
 /// as soon as it is attached, and its resync only settles the writes that were in flight. Any other member is required
 /// after its resync.
 final class MemberSession {
+    /// How many sessions in a row may fail before the pause between them grows.
+    private static final int QUICK_SESSIONS = 3;
+
+    /// The pause grows to 16 s.
+    private static final int DOUBLINGS_MAX = 4;
+
     private MemberSession() {}
 
     /// Takes the steps that wait for no event.
@@ -152,6 +158,7 @@ final class MemberSession {
 
     private static void equal(MemberTransition t, MemberPeer member) {
         member.await(Stage.EQUAL, 0);
+        member.failedSessions = 0;
         Sweep.expectMarks(t);
     }
 
@@ -164,13 +171,20 @@ final class MemberSession {
         }
         if (established) {
             member.droppableNanos = t.nanos;
+            member.failedSessions++;
         }
         end(t, member, reason);
         member.error = Optional.of(reason);
         // A member that is being added is about to start, and one that has left the in-sync set may be away for long.
         long pause =
                 t.membership().newcomers().contains(member.name) ? Timing.PROBE_NANOS : 2 * t.settings.heartbeatNanos();
-        member.retryNanos = t.nanos + Math.max(pause, established ? Timing.RETRY_NANOS : 0);
+        member.retryNanos = t.nanos + Math.max(pause, established ? sessionPauseNanos(t, member) : 0);
+    }
+
+    /// A member whose resync keeps failing, as on a full disk, is tried less often unless writes wait for it.
+    private static long sessionPauseNanos(MemberTransition t, MemberPeer member) {
+        int doublings = InSyncSet.holdReason(t.node).isPresent() ? 0 : member.failedSessions - QUICK_SESSIONS;
+        return Timing.RETRY_NANOS << Math.clamp(doublings, 0, DOUBLINGS_MAX);
     }
 
     /// Ends a session, or the attempt at one.

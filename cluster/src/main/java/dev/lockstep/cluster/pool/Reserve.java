@@ -1,0 +1,178 @@
+package dev.lockstep.cluster.pool;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.IoCall;
+import dev.lockstep.block.file.IoPool;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
+import java.nio.ByteBuffer;
+import java.util.OptionalLong;
+import java.util.Set;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Supplier;
+
+/// Rejects the writes of one replica that would allocate the reserve of its file system. Thread-safe.
+///
+/// A measurement permits writes of a fraction of the free space for one second, and those need no system call. Only a
+/// write that may not fit is compared with the image's holes.
+///
+/// @hidden
+public final class Reserve {
+    /// What a replica's writes are for at present.
+    public enum Purpose {
+        /// Its first copy, or an import. It leaves twice the reserve, so that other volumes can still be written.
+        COPY,
+        /// The requests of clients.
+        CLIENTS,
+        /// The resync of an established member. It may use half of the reserve, because pools of one size fill at
+        /// almost the same write, and the first one must be able to catch up.
+        RESYNC
+    }
+
+    private static final long VALID_NANOS = TimeUnit.SECONDS.toNanos(1);
+
+    /// Longer than the pause between two attempts at a resync.
+    private static final long EXHAUSTED_NANOS = TimeUnit.MINUTES.toNanos(1);
+
+    /// A measurement permits this fraction of the space above the limit, because other volumes use it too.
+    private static final int SHARES = 16;
+
+    /// The assumed unit of allocation.
+    private static final int BLOCK_BYTES = 4096;
+
+    private final Supplier<Pool.Space> space;
+    private final Supplier<Purpose> purpose;
+    private final IoPool calls = new IoPool();
+
+    /// How much may be written without a measurement.
+    private final AtomicLong creditBytes = new AtomicLong();
+
+    /// What the writes in flight may allocate, which a measurement does not show yet.
+    private final AtomicLong pendingBytes = new AtomicLong();
+
+    private volatile long measuredNanos = System.nanoTime();
+
+    /// Whether a resync has used the reserve. Clients then have the same limit, or the member would leave again at
+    /// once.
+    private volatile boolean borrowing;
+
+    /// The [System#nanoTime] at which a write last lacked space.
+    private volatile OptionalLong rejectedNanos = OptionalLong.empty();
+
+    /// @param space measures the file system, and may block. A size of 0 means that it is unknown
+    /// @param purpose must not block
+    public Reserve(Supplier<Pool.Space> space, Supplier<Purpose> purpose) {
+        this.space = space;
+        this.purpose = purpose;
+    }
+
+    /// Returns a disk whose writes keep the reserve.
+    public Gate guard(Gate disk) {
+        return new Gate(new Guard(disk));
+    }
+
+    /// Whether a write has lacked space in the last minute, and since the last [#reset].
+    public boolean isExhausted() {
+        return rejectedNanos.stream().anyMatch(it -> System.nanoTime() - it < EXHAUSTED_NANOS);
+    }
+
+    /// Forgets that a write has lacked space.
+    public void reset() {
+        rejectedNanos = OptionalLong.empty();
+    }
+
+    private boolean takeCredit(long bytes) {
+        return System.nanoTime() - measuredNanos < VALID_NANOS && creditBytes.addAndGet(-bytes) >= 0;
+    }
+
+    /// Returns the size of the blocks that a range touches.
+    private static long blockBytes(long offset, long length) {
+        return (Math.ceilDiv(offset + length, BLOCK_BYTES) - offset / BLOCK_BYTES) * BLOCK_BYTES;
+    }
+
+    private final class Guard extends FilterDevice {
+        Guard(Gate disk) {
+            super(disk);
+        }
+
+        @Override
+        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            allocate(offset, source.remaining(), () -> {
+                child.write(offset, source, flags);
+                return true;
+            });
+        }
+
+        @Override
+        public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+            return takeCredit(blockBytes(offset, source.remaining())) && child.writeNow(offset, source);
+        }
+
+        @Override
+        public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+            if (flags.contains(WriteFlag.MAY_UNMAP)) {
+                child.zero(offset, length, flags);
+                return;
+            }
+            allocate(offset, length, () -> {
+                child.zero(offset, length, flags);
+                return true;
+            });
+        }
+
+        private void allocate(long offset, long length, IoCall<Boolean> write) throws BlockException {
+            long bytes = blockBytes(offset, length);
+            long pending = pendingBytes.addAndGet(bytes);
+            try {
+                if (!takeCredit(bytes)) {
+                    admit(offset, length, pending - bytes);
+                }
+                boolean _ = write.run();
+            } catch (BlockException e) {
+                if (e.kind() == BlockException.Kind.NO_SPACE) {
+                    rejectedNanos = OptionalLong.of(System.nanoTime());
+                    creditBytes.set(0);
+                }
+                throw e;
+            } finally {
+                pendingBytes.addAndGet(-bytes);
+            }
+        }
+
+        /// @param earlierBytes what the writes that began before this one may allocate
+        private void admit(long offset, long length, long earlierBytes) throws BlockException {
+            Pool.Space now = calls.call(space::get);
+            Purpose current = purpose.get();
+            long reserve = now.reserveBytes();
+            long left = now.totalBytes() == 0 ? Long.MAX_VALUE : now.freeBytes() - earlierBytes;
+            long needed = blockBytes(offset, length);
+            borrowing = left - needed < reserve && (borrowing || current == Purpose.RESYNC);
+            long limit = current == Purpose.COPY ? 2 * reserve : borrowing ? reserve / 2 : reserve;
+            creditBytes.set(Math.max(0, left - needed - limit) / SHARES);
+            measuredNanos = System.nanoTime();
+            if (left - needed < limit && holeBytes(offset, length) > Math.max(0, left - limit)) {
+                throw BlockException.at(
+                        BlockException.Kind.NO_SPACE,
+                        this,
+                        "write",
+                        offset,
+                        length,
+                        "No space left in the pool, apart from its reserve");
+            }
+        }
+
+        private long holeBytes(long offset, long length) throws BlockException {
+            long bytes = 0;
+            for (long at = offset; at < offset + length; ) {
+                for (Extent extent : child.extents(at, offset + length - at)) {
+                    bytes += extent.kind() == Extent.Kind.DATA ? 0 : blockBytes(extent.offset(), extent.length());
+                    at = extent.end();
+                }
+            }
+            return bytes;
+        }
+    }
+}

@@ -1,0 +1,174 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.assertRejected;
+import static dev.lockstep.it.TestCluster.assertWritten;
+import static dev.lockstep.it.TestCluster.write;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.colo.node.ReplicaNode;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// A cluster whose volumes outgrow their pools.
+@NeedsRoot
+class ClusterSpaceIT {
+    private static final int MIB = 1 << 20;
+    private static final long VOLUME_BYTES = 64 * MIB;
+    private static final List<String> HOSTS = List.of("a", "b", "c");
+
+    @TempDir
+    Path directory;
+
+    private TestCluster cluster;
+
+    @BeforeEach
+    void start() throws Exception {
+        cluster = new TestCluster(directory);
+        for (String host : HOSTS) {
+            String pool = Files.createDirectory(cluster.pool(host)).toString();
+            Peer.run("mount", "-t", "tmpfs", "-o", "size=32m", "lockstep-test", pool)
+                    .expectSuccess();
+            cluster.join(cluster.configure(host, 1L << 30, "key", cluster.etcd.arbiterOptions()));
+        }
+    }
+
+    @AfterEach
+    void stop() {
+        cluster.close();
+        HOSTS.forEach(host -> Peer.run("umount", "--lazy", cluster.pool(host).toString()));
+    }
+
+    @Test
+    void full_pools_reject_new_blocks_and_recover_after_a_discard() throws Exception {
+        VolumeStatus created = cluster.on("a").create("vm1", VOLUME_BYTES, 3);
+        List<ReplicaNode> nodes = HOSTS.stream().map(this::node).toList();
+        try (RemoteDevice disk = cluster.open("a", "vm1")) {
+            write(disk, 1);
+            assertEquals(
+                    BlockException.Kind.NO_SPACE,
+                    assertThrows(BlockException.class, () -> fill(disk, 1, 40)).kind());
+            HOSTS.forEach(
+                    host -> assertTrue(space(host).freeBytes() >= space(host).reserveBytes() / 2));
+            cluster.awaitAttention("b", "writes that need space fail");
+            assertWritten(disk, 1);
+            fill(disk, 2, 4);
+
+            disk.discard(10 * MIB, 15 * MIB);
+            fill(disk, 50, 55);
+        }
+        cluster.awaitHealthy("a");
+        assertEqualImages(created);
+        HOSTS.forEach(host -> assertSame(nodes.get(HOSTS.indexOf(host)), node(host)));
+    }
+
+    @Test
+    void a_full_primary_hands_over_and_a_second_full_pool_only_fails_writes() throws Exception {
+        VolumeStatus created = cluster.on("a").create("vm1", VOLUME_BYTES, 3);
+        String first = Objects.requireNonNull(created.primary());
+        try (RemoteDevice disk = cluster.open(first, "vm1")) {
+            write(disk, 1);
+            Path filler = fillPool(first, MIB / 2);
+            fill(disk, 1, 4);
+            cluster.awaitAttention(first, "on %s: its pool has no space".formatted(first));
+            String second = cluster.on(first).volume("vm1").primary();
+            assertNotEquals(first, second);
+
+            String third = HOSTS.stream()
+                    .filter(host -> !host.equals(first) && !host.equals(second))
+                    .findFirst()
+                    .orElseThrow();
+            Path other = fillPool(third, 0);
+            assertRejected("No space left", () -> fill(disk, 4, 6));
+            assertWritten(disk, 1);
+            Files.delete(other);
+            fill(disk, 4, 6);
+            Files.delete(filler);
+        }
+        cluster.awaitHealthy("a");
+        assertEqualImages(created);
+    }
+
+    @Test
+    void a_move_or_an_import_that_does_not_fit_is_rejected() throws Exception {
+        String from = Objects.requireNonNull(
+                cluster.on("a").create("vm1", VOLUME_BYTES, 1).primary());
+        String to = from.equals("a") ? "b" : "a";
+        try (RemoteDevice disk = cluster.open(from, "vm1")) {
+            fill(disk, 0, 14);
+        }
+        Path _ = fillPool(to, 17 * MIB);
+        await().atMost(Duration.ofMinutes(1))
+                .until(() -> cluster.on(to).status().hosts().stream()
+                        .anyMatch(it -> it.name().equals(to) && it.freeBytes() <= 17 * MIB));
+
+        assertRejected("has room for 1", () -> cluster.on(to).move("vm1", from, to));
+        cluster.on(to).delete("vm1");
+        cluster.awaitStored("vm1", Set.of());
+        assertRejected(
+                "its pool has no space",
+                () -> cluster.on(to).create("vm2", VOLUME_BYTES, 3, export -> {
+                    try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
+                        fill(disk, 0, 20);
+                    }
+                    assertTrue(space(to).freeBytes() >= 3 * MIB);
+                }));
+        cluster.awaitStored("vm2", Set.of());
+    }
+
+    private ReplicaNode node(String host) {
+        return cluster.service(host).nodeHost().replica("vm1").orElseThrow();
+    }
+
+    private Pool.Space space(String host) {
+        return Pool.Space.of(cluster.pool(host));
+    }
+
+    /// Adds a file that leaves some bytes of a pool free.
+    private Path fillPool(String host, int freeBytes) throws IOException {
+        return Files.write(
+                cluster.pool(host).resolve("filler"), new byte[(int) space(host).freeBytes() - freeBytes]);
+    }
+
+    /// Writes the mebibytes from `from` to before `to`.
+    private static void fill(BlockDevice disk, int from, int to) throws BlockException {
+        byte[] bytes = new byte[MIB];
+        Arrays.fill(bytes, (byte) to);
+        for (long at = from; at < to; at++) {
+            disk.write(at * MIB, ByteBuffer.wrap(bytes), WriteFlag.NONE);
+        }
+    }
+
+    private void assertEqualImages(VolumeStatus volume) throws IOException {
+        String image = "%s@%s/disk.raw".formatted(volume.name(), volume.id());
+        for (String host : HOSTS) {
+            assertEquals(
+                    -1,
+                    Files.mismatch(
+                            cluster.pool("a").resolve(image), cluster.pool(host).resolve(image)));
+        }
+    }
+}
