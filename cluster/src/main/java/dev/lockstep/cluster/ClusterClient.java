@@ -157,6 +157,18 @@ public final class ClusterClient implements AutoCloseable {
                 named(name).put("offset", offset).put("repair", true).put("prefer", preferred));
     }
 
+    /// Returns what each copy of a volume has. It works without etcd.
+    public VolumeCopies copies(String name) throws IOException, InterruptedException {
+        return RecordJson.read(execute("volume-copies", named(name)), VolumeCopies.class);
+    }
+
+    /// Makes one copy of an unavailable volume the primary, and returns when the volume serves.
+    ///
+    /// @param force proceed even if flushed writes may be lost
+    public VolumeStatus recover(String name, String from, boolean force) throws IOException, InterruptedException {
+        return volumeCommand("volume-recover", named(name).put("from", from).put("force", force));
+    }
+
     /// Deletes a volume and its data. Rejected if it has clients or belongs to a guest.
     public void delete(String name) throws IOException, InterruptedException {
         JsonNode _ = execute("volume-delete", named(name));

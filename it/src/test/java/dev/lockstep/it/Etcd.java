@@ -142,6 +142,12 @@ final class Etcd implements AutoCloseable {
         start();
     }
 
+    /// Kills the member and starts it without data, at the same addresses.
+    void restartEmpty() {
+        data += "-empty";
+        restart();
+    }
+
     /// Kills the member and starts it from a snapshot, at the same addresses and with the same cluster ID.
     void restore(Path snapshot) {
         data += "-restored";

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -141,6 +142,36 @@ public final class StatusText {
                 : age.toHours() > 1
                         ? age.toHours() + " h"
                         : age.toMinutes() > 1 ? age.toMinutes() + " min" : age.toSeconds() + " s";
+    }
+
+    /// Returns the copies of a volume, and what choosing each may lose.
+    static String of(VolumeCopies volume) {
+        List<String> lines = new ArrayList<>(List.of("%s is %s.".formatted(volume.name(), volume.health()), ""));
+        lines.add(table(
+                volume.copies(),
+                copy -> Json.object()
+                        .put("HOST", copy.host())
+                        .put("REACHABLE", copy.reachable() ? "yes" : "no")
+                        .put("IN-SYNC-SET", copy.inSyncSet() ? "yes" : "no")
+                        .put("DATA", copy.data().toString())
+                        .put("SHUTDOWN", copy.crashed() == null ? NONE : copy.crashed() ? "crashed" : "clean")
+                        .put("STAMP", Objects.toString(copy.stamp(), NONE))
+                        .put("CHOICE", copy.host().equals(volume.best()) ? "best" : NONE)));
+        lines.add("");
+        volume.copies().forEach(copy -> lines.add(choice(copy)));
+        volume.notes().forEach(note -> lines.add("Note: " + note));
+        return String.join("\n", lines);
+    }
+
+    private static String choice(VolumeCopies.Copy copy) {
+        if (copy.obstacle() != null) {
+            return copy.obstacle() + ".";
+        }
+        return "Choosing %s %s%s."
+                .formatted(
+                        copy.host(),
+                        copy.needsForce() ? "needs --force, and " : "",
+                        copy.loss() == null ? "loses nothing" : "may lose " + copy.loss());
     }
 
     /// Returns one line that describes the work on a volume.

@@ -29,6 +29,7 @@ import picocli.CommandLine.Parameters;
             VolumeCommand.Configure.class,
             VolumeCommand.Move.class,
             VerifyCommand.class,
+            RecoverCommand.class,
             VolumeCommand.Delete.class,
             VolumeCommand.Adopt.class
         },
@@ -44,7 +45,8 @@ import picocli.CommandLine.Parameters;
 public final class VolumeCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: create, list, status, resize, set, move, verify, delete or adopt");
+        throw new UsageError(
+                "a command is required: create, list, status, resize, set, move, verify, recover, delete or adopt");
     }
 
     /// Rejects a number of replicas below 1, which the client would take for the default.

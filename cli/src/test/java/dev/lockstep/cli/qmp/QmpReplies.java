@@ -8,6 +8,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -105,7 +106,7 @@ final class QmpReplies {
                 (names, reply) -> Stream.of(names.split(" ", -1)).forEach(name -> replies.put(name, reply));
         add.accept("cluster-drain cluster-resume cluster-remove cluster-set volume-end-import volume-delete", "");
         add.accept(
-                "volume-status volume-create volume-adopt volume-resize volume-set volume-move",
+                "volume-status volume-create volume-adopt volume-resize volume-set volume-move volume-recover",
                 ReplyTable.describe(sample(VolumeStatus.class), List.of(VolumeStatus.class)));
         add.accept(
                 "guest-start guest-stop guest-migrate",
@@ -123,6 +124,7 @@ final class QmpReplies {
         replies.put(
                 "cluster-recover",
                 ReplyTable.describe(sample(ClusterClient.Recovery.class), List.of(ClusterClient.Recovery.class)));
+        replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
         replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
         replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");
         replies.put("volume-verify", "Reply: as for [`colo-verify`](#colo-verify).\n");

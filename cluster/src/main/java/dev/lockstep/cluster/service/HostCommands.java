@@ -154,7 +154,8 @@ final class HostCommands {
     private ClusterStatus status() throws InterruptedException {
         ClusterView view = host.newestView();
         Map<String, HostReport> reports = peers.reports(view);
-        return new StatusBuilder(view, reports, host.config().export())
+        return new StatusBuilder(
+                        host.withNewestRecords(view), reports, host.config().export())
                 .cluster(host.name(), host.fault(view), guests.status(view), etcd.notes(view, reports.keySet()));
     }
 

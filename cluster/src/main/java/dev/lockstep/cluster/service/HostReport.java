@@ -4,6 +4,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.colo.machine.CopyStatus;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -41,8 +42,13 @@ record HostReport(
     ///
     /// @param waitingFor what keeps requests from being served; null if nothing does
     /// @param resyncs on the primary, the progress of each member that is being resynchronised
+    /// @param copy null from a host of a release that does not report it
     record NodeReport(
-            NodeFacts facts, boolean holdsWrites, @Nullable String waitingFor, Map<String, Progress> resyncs) {}
+            NodeFacts facts,
+            boolean holdsWrites,
+            @Nullable String waitingFor,
+            Map<String, Progress> resyncs,
+            @Nullable CopyStatus copy) {}
 
     record Progress(long copiedBytes, long totalBytes) {}
 

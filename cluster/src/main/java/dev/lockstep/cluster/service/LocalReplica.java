@@ -6,6 +6,7 @@ import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.MemberStatus;
@@ -194,10 +195,12 @@ final class LocalReplica {
 
     /// Describes the running node; empty if there is none, or it has no membership record yet.
     Optional<HostReport.NodeReport> report() {
-        return nodes.replica(name).flatMap(node -> node.membership().map(it -> describe(node.status(), it)));
+        return nodes.replica(name)
+                .flatMap(node -> node.membership()
+                        .map(it -> describe(node.status(), it, node.copyStatus().orElse(null))));
     }
 
-    private static HostReport.NodeReport describe(Status status, Membership membership) {
+    private static HostReport.NodeReport describe(Status status, Membership membership, @Nullable CopyStatus copy) {
         Set<String> inSync = new TreeSet<>();
         Map<String, HostReport.Progress> resyncs = new TreeMap<>();
         for (Status.Replica member : status.role() == Role.PRIMARY ? status.members() : List.<Status.Replica>of()) {
@@ -215,6 +218,6 @@ final class LocalReplica {
                 status.disks().getFirst().sizeBytes());
         String waitingFor =
                 status.health() == null ? null : status.health().clients().waitingFor();
-        return new HostReport.NodeReport(facts, status.holdsWrites(), waitingFor, resyncs);
+        return new HostReport.NodeReport(facts, status.holdsWrites(), waitingFor, resyncs, copy);
     }
 }

@@ -125,6 +125,11 @@ final class Peers {
         return gather(view.catalog().presentHosts(), "x-host-report", Json.object(), HostReport.class);
     }
 
+    /// Returns the reports on one volume. Hosts without a replica and without a lease would only delay the result.
+    Map<String, HostReport> reports(ClusterView view, VolumeRecord volume) {
+        return reports(view, volume, it -> volume.involves(it) || view.online().containsKey(it));
+    }
+
     /// Returns the reports on one volume of the chosen hosts that respond.
     Map<String, HostReport> reports(ClusterView view, VolumeRecord volume, Predicate<String> chosen) {
         return gather(

@@ -232,14 +232,15 @@ final class StatusBuilder {
         List<String> notes = new ArrayList<>();
         switch (health) {
             case UNAVAILABLE ->
-                notes.add(byHost.values().stream()
-                        .flatMap(report -> Stream.ofNullable(report.node()))
-                        .flatMap(node -> Stream.ofNullable(node.waitingFor()))
-                        .findFirst()
-                        .map(reason -> "it is unavailable, and waits for " + reason)
-                        .orElse("it is unavailable; start the hosts " + String.join(", ", volume.hosts())));
-            case DEGRADED, REBUILDING ->
+                notes.add(new Diagnosis(view, volume, reports)
+                        .explain(view.fault() == null ? null : withRemedy(view.fault())));
+            case DEGRADED, REBUILDING -> {
                 notes.add("%d of %d replicas are in sync".formatted(inSync, volume.replicas()));
+                HostReport.primary(reports.values(), view, volume)
+                        .flatMap(it -> new Diagnosis(view, volume, reports)
+                                .explainSplitBrain(it.facts().membership().primary()))
+                        .ifPresent(notes::add);
+            }
             case CREATING, HEALTHY -> {}
         }
         byHost.forEach((host, report) -> Stream.of(report.failure(), report.obstacle())
@@ -248,6 +249,7 @@ final class StatusBuilder {
         ReplicaSpace.volumeNote(volume, reports).ifPresent(notes::add);
         if (view.isCurrent()
                 && volume.origin() == null
+                && health != VolumeStatus.Health.UNAVAILABLE
                 && view.membership(volume).isEmpty()) {
             notes.add(
                     "etcd has lost its membership record; it cannot fail over until its members have stored it again");

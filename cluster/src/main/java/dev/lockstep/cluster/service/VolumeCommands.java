@@ -165,13 +165,13 @@ final class VolumeCommands {
 
     private VolumeStatus status(ClusterView view, String name) throws IOException {
         VolumeRecord volume = find(view, name);
-        // Hosts without a replica and without a lease would only delay the result.
-        Map<String, HostReport> reports = peers.reports(
-                view, volume, it -> volume.involves(it) || view.online().containsKey(it));
-        return new StatusBuilder(view, reports, host.config().export()).volume(volume);
+        Map<String, HostReport> reports = peers.reports(view, volume);
+        return new StatusBuilder(
+                        host.withNewestRecords(view), reports, host.config().export())
+                .volume(volume);
     }
 
-    private static VolumeRecord find(ClusterView view, String name) throws IOException {
+    static VolumeRecord find(ClusterView view, String name) throws IOException {
         VolumeRecord volume = view.catalog().volumes().get(name);
         if (volume == null) {
             throw new IOException("there is no volume %s; see `lockstep volume list`".formatted(Names.quote(name)));

@@ -28,8 +28,8 @@ class StatusBuilderTest {
     /// Returns the status if only `a` responds, and reports that it is the primary of version 5.
     private static VolumeStatus status(Membership stored) {
         NodeFacts facts = new NodeFacts(true, record(5, "a", Set.of("a", "b")), Set.of("a"), 512);
-        HostReport.VolumeReport replica =
-                new HostReport.VolumeReport(0, null, null, new HostReport.NodeReport(facts, false, null, Map.of()));
+        HostReport.VolumeReport replica = new HostReport.VolumeReport(
+                0, null, null, new HostReport.NodeReport(facts, false, null, Map.of(), null));
         ClusterView view =
                 new ClusterView(Catalog.EMPTY.with(new CatalogEdit().put(VOLUME)), Map.of(), Map.of("m", stored), null);
         HostReport report = new HostReport(0, 0, null, Map.of("01", replica), List.of());

@@ -39,6 +39,11 @@ public interface ReplicaState {
         return List.of();
     }
 
+    /// Returns what a member's disk has; nothing for a pair.
+    default Optional<CopyStatus> copyStatus() {
+        return Optional.empty();
+    }
+
     /// Returns the time until which a member that only exchanges heartbeats needs no [Event.Clock].
     long nextClockNanos();
 

@@ -9,6 +9,7 @@ import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.MemberStatus;
@@ -341,6 +342,13 @@ public final class ReplicaNode implements Side {
     /// @hidden
     public List<MemberStatus> members() {
         return actor.node().members();
+    }
+
+    /// Returns what this member's disk has; nothing for a pair.
+    ///
+    /// @hidden
+    public Optional<CopyStatus> copyStatus() {
+        return actor.node().copyStatus();
     }
 
     /// Gives a running pair a membership record with its two nodes.

@@ -2,6 +2,8 @@ package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.Acknowledgement;
 import dev.lockstep.colo.machine.Advice;
+import dev.lockstep.colo.machine.CopyStatus;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Member;
@@ -154,6 +156,17 @@ public final class MemberState extends NodeState {
                 Optional.empty(),
                 primary ? peer.lastHeard() : Optional.empty(),
                 Optional.empty());
+    }
+
+    @Override
+    public Optional<CopyStatus> copyStatus() {
+        return Optional.of(new CopyStatus(
+                diskState(),
+                diskIdentity == DiskIdentity.CHANGED,
+                restarted || lostUnflushedWrites,
+                role == Role.SECONDARY && peer.connected,
+                Sweep.last(this) + 1,
+                List.of()));
     }
 
     @Override

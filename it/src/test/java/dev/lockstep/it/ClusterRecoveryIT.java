@@ -1,0 +1,200 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.SIZE;
+import static dev.lockstep.it.TestCluster.assertRejected;
+import static dev.lockstep.it.TestCluster.assertWritten;
+import static dev.lockstep.it.TestCluster.write;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.service.ClusterService;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.Json;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.util.Comparator;
+import java.util.List;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Makes volumes unavailable, and runs the commands that their status advises.
+@NeedsPeers
+class ClusterRecoveryIT {
+    private static final Pattern COMMAND = Pattern.compile("run `lockstep ([^`]+)`");
+
+    @TempDir
+    Path directory;
+
+    /// Creates `vm1` with block 1 written, and returns its hosts, the primary first.
+    private static List<String> create(TestCluster cluster, int replicas) throws Exception {
+        VolumeStatus created = cluster.on("a").create("vm1", SIZE, replicas);
+        try (RemoteDevice disk = cluster.open("a", "vm1")) {
+            write(disk, 1);
+        }
+        return TestCluster.members(created).stream()
+                .sorted(Comparator.comparing(host -> !host.equals(created.primary())))
+                .toList();
+    }
+
+    private static String lockstep(TestCluster cluster, String host, String command) {
+        return Tool.succeed((command + " --monitor " + cluster.config(host).control()).split(" ", -1));
+    }
+
+    /// Waits until the volume is unavailable with all these causes, and returns that note.
+    private static String awaitCause(TestCluster cluster, String host, String... causes) {
+        return cluster.awaitVolume(
+                        host,
+                        "vm1",
+                        it -> it.health() == VolumeStatus.Health.UNAVAILABLE
+                                && Stream.of(causes).allMatch(it.notes().getFirst()::contains))
+                .notes()
+                .getFirst();
+    }
+
+    /// Runs the command that the status advises for these causes, and returns it.
+    private static String followAdvice(TestCluster cluster, String host, String... causes) {
+        String note = awaitCause(cluster, host, causes);
+        Matcher command = COMMAND.matcher(note);
+        assertTrue(command.find(), note);
+        String _ = lockstep(cluster, host, command.group(1));
+        return command.group(1);
+    }
+
+    /// Asserts that the volume serves at once, and has kept some blocks.
+    private static void assertServes(TestCluster cluster, String host, int... blocks) throws Exception {
+        assertNotEquals(
+                VolumeStatus.Health.UNAVAILABLE, cluster.on(host).volume("vm1").health());
+        try (RemoteDevice disk = cluster.open(host, "vm1")) {
+            assertWritten(disk, blocks);
+            write(disk, 9);
+        }
+    }
+
+    private static void start(TestCluster cluster, String... hosts) throws Exception {
+        for (String host : hosts) {
+            ClusterService _ = cluster.start(host);
+        }
+    }
+
+    @Test
+    void the_last_of_three_copies_serves_as_a_secondary_and_as_the_primary() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            List<String> hosts = create(cluster, 3);
+            String left = hosts.get(2);
+            for (int round = 0; round < 2; round++) {
+                cluster.crash(hosts.get(1));
+                // The write completes when the in-sync set has shrunk to the minimum.
+                try (RemoteDevice disk = cluster.open(left, "vm1")) {
+                    write(disk, 2);
+                }
+                cluster.crash(hosts.get(0));
+                assertEquals(
+                        "volume recover vm1 --from " + left,
+                        followAdvice(cluster, left, hosts.get(0) + " is offline", "(the minimum)", "loses nothing"));
+                assertServes(cluster, left, 1, 2);
+                start(cluster, hosts.get(0), hosts.get(1));
+                VolumeStatus _ = cluster.awaitVolume(left, "vm1", VolumeStatus::settled);
+            }
+            assertEquals(left, cluster.on(left).recover("vm1", left, false).primary());
+            assertRejected("needs no recovery", () -> cluster.on(left).recover("vm1", hosts.get(0), true));
+        }
+    }
+
+    @Test
+    void an_outdated_copy_is_chosen_only_by_force_and_then_overwrites_the_newer_one() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            List<String> hosts = create(cluster, 2);
+            String newer = hosts.get(0);
+            String outdated = hosts.get(1);
+            cluster.stop(outdated);
+            try (RemoteDevice disk = cluster.open(newer, "vm1")) {
+                write(disk, 2);
+            }
+            cluster.crash(newer);
+            start(cluster, outdated);
+            String _ = awaitCause(cluster, outdated, "the copy on %s is outdated".formatted(outdated));
+
+            JsonNode overview = Json.parse(lockstep(cluster, outdated, "volume recover vm1 --json"));
+            assertEquals(outdated, overview.path("best").asText());
+            for (JsonNode copy : overview.path("copies")) {
+                boolean isNewer = copy.path("host").asText().equals(newer);
+                assertEquals(isNewer, copy.path("inSyncSet").asBoolean(), overview::toString);
+                assertEquals(!isNewer, copy.path("reachable").asBoolean(), overview::toString);
+            }
+            String table = lockstep(cluster, outdated, "volume recover vm1");
+            assertTrue(table.matches("(?s).*\n%s +yes +no +outdated +clean .* best\n.*".formatted(outdated)), table);
+            assertRejected("pass --force", () -> cluster.on(outdated).recover("vm1", outdated, false));
+            assertRejected("is offline", () -> cluster.on(outdated).recover("vm1", newer, true));
+            assertRejected("has no copy", () -> cluster.on(outdated).recover("vm1", "z", true));
+
+            assertTrue(followAdvice(cluster, outdated, "Bring back " + newer).endsWith("--force"));
+            assertServes(cluster, outdated, 1);
+
+            start(cluster, newer);
+            VolumeStatus _ = cluster.awaitVolume(newer, "vm1", VolumeStatus::settled);
+            cluster.stop(outdated);
+            try (RemoteDevice disk = cluster.open(newer, "vm1")) {
+                assertWritten(disk, 1, 9);
+                ByteBuffer discarded = ByteBuffer.allocate(4096);
+                disk.read(2 * 4096, discarded);
+                assertEquals(ByteBuffer.allocate(4096), discarded.clear());
+            }
+        }
+    }
+
+    @Test
+    void a_volume_serves_again_after_etcd_was_lost_together_with_a_host() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            List<String> hosts = create(cluster, 3);
+            String lost = hosts.get(0);
+            String left = hosts.get(2);
+            cluster.etcd.close();
+            cluster.crash(lost);
+            assertFalse(COMMAND.matcher(awaitCause(cluster, left, lost + " is offline", "etcd is unavailable"))
+                    .find());
+            assertRejected("etcd is unavailable", () -> cluster.on(left).recover("vm1", left, true));
+
+            cluster.etcd.restartEmpty();
+            assertEquals("cluster recover --force", followAdvice(cluster, left, "etcd has lost data"));
+            String _ = awaitCause(cluster, left, "etcd has lost its membership record");
+            assertRejected("lockstep volume recover vm1", () -> cluster.on(left).remove(lost, true));
+            assertTrue(followAdvice(cluster, left, "lost its membership record", "--from")
+                    .endsWith("--force"));
+            assertServes(cluster, left, 1);
+            VolumeStatus _ = cluster.awaitVolume(left, "vm1", it -> it.inSync() == 2);
+            cluster.on(left).remove(lost, true);
+        }
+    }
+
+    @Test
+    void a_missing_pool_is_named_and_a_replaced_image_serves_only_by_force() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a")) {
+            List<String> _ = create(cluster, 1);
+            String id = cluster.on("a").volume("vm1").id();
+            cluster.stop("a");
+            Path image = cluster.pool("a").resolve("vm1@" + id).resolve("disk.raw");
+            Files.move(Files.copy(image, directory.resolve("backup")), image, StandardCopyOption.REPLACE_EXISTING);
+            Path unmounted = Files.move(cluster.pool("a"), directory.resolve("unmounted"));
+            cluster.join(cluster.configure("b", 0, "key", cluster.etcd.arbiterOptions()));
+            start(cluster, "a");
+            String _ = awaitCause(cluster, "b", "a cannot use its pool", "Bring back a");
+            cluster.awaitAttention("b", "mount its disk");
+
+            Files.move(unmounted, cluster.pool("a"));
+            assertEquals(
+                    "volume recover vm1 --from a --force",
+                    followAdvice(cluster, "b", "the copy on a is damaged", "any data"));
+            assertServes(cluster, "b", 1);
+        }
+    }
+}
