@@ -68,6 +68,7 @@ public final class QmpClient implements AutoCloseable {
     private final Map<Long, BlockingQueue<Outcome>> waiting = new ConcurrentHashMap<>();
     private final AtomicReference<@Nullable IOException> end = new AtomicReference<>();
     private volatile boolean host;
+    private volatile boolean volumeIds;
 
     private QmpClient(Address address, ByteChannel channel, Listener listener) {
         this.address = address;
@@ -128,9 +129,10 @@ public final class QmpClient implements AutoCloseable {
                 throw new IOException(address + " did not send a QMP greeting");
             }
             client.host = first.path("QMP").path(QmpServer.HAS_VOLUMES).asBoolean();
+            client.volumeIds = first.path("QMP").path(QmpServer.HAS_VOLUME_IDS).asBoolean();
             ObjectNode selection = Json.object();
             if (client.host && volume != null) {
-                selection.put(QmpServer.VOLUME, volume);
+                selection.put(QmpServer.VOLUME, client.select(VolumeSelector.parse(volume)));
             }
             client.execute(QmpServer.NEGOTIATE, selection, timeout);
             usable = true;
@@ -171,6 +173,20 @@ public final class QmpClient implements AutoCloseable {
     /// Returns the monitor's address.
     public Address address() {
         return address;
+    }
+
+    /// Whether the host checks the ID in a [VolumeSelector]. An earlier release selects by name only.
+    ///
+    /// @hidden
+    public boolean checksVolumeIds() {
+        return volumeIds;
+    }
+
+    /// Returns a selector in the form that the host accepts.
+    ///
+    /// @hidden
+    public String select(VolumeSelector volume) {
+        return volumeIds ? volume.toString() : volume.name();
     }
 
     /// Whether the address is that of a host with many volumes.

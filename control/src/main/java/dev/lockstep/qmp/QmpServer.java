@@ -63,6 +63,9 @@ public final class QmpServer implements AutoCloseable {
     /// The member of the greeting that marks the monitor of a host.
     static final String HAS_VOLUMES = "volumes";
 
+    /// The member of a host's greeting that shows that a [VolumeSelector] may have an ID.
+    static final String HAS_VOLUME_IDS = "volume-ids";
+
     /// How long closing waits for queued replies, in particular that of `quit`.
     private static final Duration CLOSE_TIMEOUT = Duration.ofMillis(500);
 
@@ -327,7 +330,7 @@ public final class QmpServer implements AutoCloseable {
         body.set("version", versionJson());
         body.putArray("capabilities");
         if (volumes != null) {
-            body.put(HAS_VOLUMES, true);
+            body.put(HAS_VOLUMES, true).put(HAS_VOLUME_IDS, true);
         }
         return Json.line(greeting);
     }

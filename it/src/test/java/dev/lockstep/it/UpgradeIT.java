@@ -169,12 +169,7 @@ class UpgradeIT {
     /// The guest's host is restarted, so it reconnects once. No step may copy to the second node after the upgrade.
     @Test
     void a_released_pair_is_upgraded_and_gains_a_third_member() throws Exception {
-        assumeTrue(
-                Peer.run("git", "-C", Lockstep.ROOT.toString(), "cat-file", "-e", PREVIOUS)
-                                .exit()
-                        == 0,
-                "this checkout lacks the history; run git fetch --unshallow");
-        Path released = released(PREVIOUS);
+        Path released = previous();
         createDisks();
         Path third = Files.write(directory.resolve("c.raw"), new byte[SIZE]);
         try (Etcd etcd = new Etcd(directory)) {
@@ -269,6 +264,16 @@ class UpgradeIT {
                     .ignoreExceptions()
                     .until(() -> Pair.status(monitor).get("state").asText().equals("running"));
         }
+    }
+
+    /// Returns the launcher of the previous release, or skips the test if it cannot be built.
+    static Path previous() {
+        assumeTrue(
+                Peer.run("git", "-C", Lockstep.ROOT.toString(), "cat-file", "-e", PREVIOUS)
+                                .exit()
+                        == 0,
+                "this checkout lacks the history; run git fetch --unshallow");
+        return released(PREVIOUS);
     }
 
     private static Path released(String commit) {

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.util.Collections;
 import java.util.List;
@@ -236,6 +237,29 @@ public final class Catalog {
     public Optional<VolumeRecord> current(VolumeRecord volume) {
         return Optional.ofNullable(volumes.get(volume.name()))
                 .filter(it -> it.id().equals(volume.id()));
+    }
+
+    /// Returns the volume that another host's command names, by its name or its [VolumeRecord#selector].
+    ///
+    /// @throws IOException if there is none
+    public VolumeRecord select(String selector) throws IOException {
+        VolumeRecord volume = volumes.get(VolumeSelector.parse(selector).name());
+        if (volume == null || !(selector.equals(volume.name()) || selector.equals(volume.selector()))) {
+            throw new IOException("there is no volume %s; see `lockstep volume list`".formatted(Names.quote(selector)));
+        }
+        return volume;
+    }
+
+    /// Whether a membership record may be that of a volume. While the volume's is not known, it may be any, unless a
+    /// deleted volume with the same name may still be running.
+    public boolean mayBelongTo(String membershipId, VolumeRecord volume) {
+        String known = current(volume).orElse(volume).membershipId();
+        return known == null ? !hasRemains(volume.name()) : known.equals(membershipId);
+    }
+
+    /// Whether a host may still have a replica of a deleted volume with this name.
+    public boolean hasRemains(String name) {
+        return tombstones.values().stream().anyMatch(it -> it.name().equals(name));
     }
 
     /// Whether this catalog is empty, or belongs to the same cluster as another.

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.catalog;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.qmp.VolumeSelector;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -66,6 +67,11 @@ public record VolumeRecord(
         }
         hosts = List.copyOf(hosts);
         surplus = Set.copyOf(surplus);
+    }
+
+    /// Returns what selects this volume, and no other with its name, on a host that has [Feature#VOLUME_IDS].
+    public String selector() {
+        return new VolumeSelector(name, id).toString();
     }
 
     /// Whether a host has a replica, or may have one.

@@ -15,10 +15,15 @@ import java.util.Set;
 record GuestVolumes(NodeHost nodes, CatalogStore store, ClusterClient client) implements GuestHost.Volumes {
     @Override
     public Optional<Set<String>> writers(String volume) {
-        return nodes.replica(volume)
+        return replica(volume)
                 .flatMap(ReplicaNode::membership)
                 .filter(record -> record.primary().equals(nodes.member().name()))
                 .map(Membership::writers);
+    }
+
+    private Optional<ReplicaNode> replica(String volume) {
+        return Optional.ofNullable(store.view().catalog().volumes().get(volume))
+                .flatMap(it -> nodes.replica(it.selector()));
     }
 
     @Override
@@ -29,7 +34,7 @@ record GuestVolumes(NodeHost nodes, CatalogStore store, ClusterClient client) im
                 .map(Membership::version)
                 .orElse(Long.MAX_VALUE);
         // A primary that has been replaced unawares would report success if its own copy had these writers.
-        ReplicaNode node = nodes.replica(volume)
+        ReplicaNode node = replica(volume)
                 .filter(it ->
                         it.membership().filter(own -> own.version() >= stored).isPresent())
                 .orElseThrow(() -> new IOException("this host does not have its newest membership record"));

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.service;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -45,6 +46,11 @@ final class Peers {
     Peers(LocalHost self, QmpServer local) {
         this.self = self;
         this.local = local;
+    }
+
+    /// Returns how a command names a volume to a host: with its ID, unless the host's release rejects that.
+    String select(String host, VolumeRecord volume) {
+        return Feature.VOLUME_IDS.isOn(self.store().view(), host) ? volume.selector() : volume.name();
     }
 
     /// Runs a command on one host.

@@ -111,7 +111,7 @@ final class Scrubber implements AutoCloseable {
 
     /// Returns this host's replica of a volume, if it runs as the primary.
     private Optional<ReplicaNode> primary(VolumeRecord volume) {
-        return nodes.replica(volume.name()).filter(node -> {
+        return nodes.replica(volume.selector()).filter(node -> {
             Status status = node.status();
             return status.role() == Role.PRIMARY
                     && status.health() != null

@@ -358,7 +358,7 @@ final class VolumeCommands {
         if (request.prefer() != null && older.isPresent()) {
             throw new IOException("cannot repair the volume '%s': %s".formatted(volume.name(), older.get()));
         }
-        ObjectNode arguments = RecordJson.tree(request);
+        ObjectNode arguments = RecordJson.tree(request).put("name", peers.select(target, volume));
         if (request.prefer() == null) {
             // Earlier releases reject the argument.
             arguments.remove("prefer");
@@ -373,7 +373,7 @@ final class VolumeCommands {
         ClusterView view = host.store().view();
         return Json.of(scrubber.verify(
                 view,
-                find(view, request.name()),
+                view.catalog().select(request.name()),
                 request.prefer() == null
                         ? VerifyRequest.of(request.offset(), request.repair())
                         : VerifyRequest.preferring(request.offset(), request.prefer())));

@@ -3,11 +3,13 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
@@ -102,7 +104,7 @@ final class VolumeCreation implements AutoCloseable {
 
     private String begin(String name, boolean awaitsAll, Design design) throws IOException, InterruptedException {
         Names.checkVolume(name);
-        // A new replica accepts any primary that calls it by the volume's name.
+        // A host serves one volume under a name, so it starts the new replica after it has stopped the old one.
         awaitCleanUp(name, _ -> true);
         String id = Names.randomId();
         running.add(id);
@@ -111,6 +113,12 @@ final class VolumeCreation implements AutoCloseable {
             ClusterView _ = host.store().update(view -> {
                 if (view.catalog().get(Catalog.VOLUMES + name).isPresent()) {
                     throw new IOException("a volume with that name exists; choose another name");
+                }
+                Optional<String> obstacle = Feature.VOLUME_IDS.obstacle(view);
+                if (view.catalog().hasRemains(name) && obstacle.isPresent()) {
+                    throw new IOException(
+                            "a host still has a replica of a deleted volume with that name, and %s, or choose another name"
+                                    .formatted(obstacle.get()));
                 }
                 return new CatalogEdit().put(design.of(view, id));
             });
@@ -132,7 +140,8 @@ final class VolumeCreation implements AutoCloseable {
                         .filter(it -> !awaitsAll || it.inSync().containsAll(volume.hosts()))
                         .isPresent())
                 .isPresent();
-        while (!(host.store().await(ready, REPORT_INTERVAL) && nodes.awaitServing(name, REPORT_INTERVAL))) {
+        while (!(host.store().await(ready, REPORT_INTERVAL)
+                && nodes.awaitServing(new VolumeSelector(name, id).toString(), REPORT_INTERVAL))) {
             ClusterView view = host.store().view();
             VolumeRecord volume = find(view, name, id).orElseThrow(() -> new IOException("it was deleted meanwhile"));
             boolean expired = System.nanoTime() - deadline > 0;

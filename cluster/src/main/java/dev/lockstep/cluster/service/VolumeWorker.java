@@ -8,6 +8,7 @@ import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.plan.Step;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -126,7 +127,12 @@ final class VolumeWorker {
     private Duration serve(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
         List<Member> members = members(view, volume);
         if (!members.equals(attachedMembers) && !members.isEmpty()) {
-            nodes.attach(name, members);
+            nodes.attach(
+                    name,
+                    new VolumeIdentity(
+                            volume.id(),
+                            history -> host.store().view().catalog().mayBelongTo(history.toString(), volume)),
+                    members);
             attachedMembers = members;
         }
         served = volume;
@@ -160,7 +166,7 @@ final class VolumeWorker {
             throws IOException, InterruptedException {
         if (volume.membershipId() == null) {
             if (ReplicaRules.founds(view, host.name(), volume)) {
-                found(view, volume, node);
+                found(volume, node);
             }
             return INTERVAL;
         }
@@ -187,17 +193,12 @@ final class VolumeWorker {
     }
 
     /// Promotes the first primary of a new volume, and records the ID of its membership record.
-    private void found(ClusterView view, VolumeRecord volume, ReplicaNode node)
-            throws IOException, InterruptedException {
+    private void found(VolumeRecord volume, ReplicaNode node) throws IOException, InterruptedException {
         if (node.membership().isEmpty()) {
             Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, false);
         }
         String id = Objects.requireNonNull(
                 Objects.requireNonNull(node.status().health()).pairId());
-        // A new replica accepts any primary that calls it by the volume's name.
-        if (view.catalog().tombstones().values().stream().anyMatch(it -> id.equals(it.membershipId()))) {
-            throw new IOException("a host without etcd still runs a deleted volume with this name; stop that host");
-        }
         amend(volume, latest -> latest.withMembershipId(id));
     }
 

@@ -10,6 +10,7 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.VolumePolls;
+import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.net.SocketTimeoutException;
 import java.time.Duration;
@@ -111,6 +112,8 @@ public final class HostLink {
     /// When the exchange in progress began; empty between exchanges, and until a host has answered.
     private volatile OptionalLong askedNanos = OptionalLong.empty();
 
+    private volatile boolean checksVolumeIds;
+
     // Used only by the link's thread.
     private boolean answered;
 
@@ -135,7 +138,7 @@ public final class HostLink {
         AtomicReference<@Nullable Poll> added = new AtomicReference<>();
         HostLink link = LINKS.compute(new Destination(peer.monitor(), peer.tls()), (destination, known) -> {
             HostLink used = known == null ? new HostLink(destination) : known;
-            Poll poll = used.new Poll(peer.target().export(), command, listener);
+            Poll poll = used.new Poll(peer.selector(), command, listener);
             used.polls.add(poll);
             added.set(poll);
             if (known == null) {
@@ -166,7 +169,7 @@ public final class HostLink {
     /// A command that is repeated.
     public final class Poll implements AutoCloseable {
         private final long id = NEXT_ID.incrementAndGet();
-        private final String volume;
+        private final VolumeSelector volume;
         private final String command;
         private final Listener listener;
         private final AtomicBoolean requested = new AtomicBoolean();
@@ -179,10 +182,15 @@ public final class HostLink {
         private boolean changed;
         private JsonNode outcome = Json.object();
 
-        private Poll(String volume, String command, Listener listener) {
+        private Poll(VolumeSelector volume, String command, Listener listener) {
             this.volume = volume;
             this.command = command;
             this.listener = listener;
+        }
+
+        /// Whether the outcomes may be those of another volume with the same name, because the host ignores IDs.
+        public boolean isAmbiguous() {
+            return !volume.id().isEmpty() && !checksVolumeIds;
         }
 
         /// Runs the command at once, and reports its outcome even if that is unchanged.
@@ -254,7 +262,8 @@ public final class HostLink {
                 });
                 return;
             }
-            ObjectNode changes = changes(current).put("partial", partial);
+            checksVolumeIds = connection.checksVolumeIds();
+            ObjectNode changes = changes(current, connection).put("partial", partial);
             for (JsonNode outcome : connection.execute(VolumePolls.COMMAND, changes, TIMEOUT)) {
                 Poll poll = announced.get(outcome.path("id").asLong());
                 if (poll != null) {
@@ -298,7 +307,7 @@ public final class HostLink {
 
     /// Returns the polls that have been added, changed or closed since the last exchange.
     @SuppressWarnings("ReferenceEquality")
-    private ObjectNode changes(List<Poll> current) {
+    private ObjectNode changes(List<Poll> current, QmpClient connection) {
         ObjectNode changes = Json.object();
         for (Iterator<Poll> each = announced.values().iterator(); each.hasNext(); ) {
             Poll poll = each.next();
@@ -325,7 +334,7 @@ public final class HostLink {
                 changes.withArrayProperty("add")
                         .addObject()
                         .put("id", poll.id)
-                        .put("volume", poll.volume)
+                        .put("volume", connection.select(poll.volume))
                         .put("execute", poll.command)
                         .put("lazy", lazy)
                         .set("arguments", arguments);

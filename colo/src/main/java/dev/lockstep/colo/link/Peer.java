@@ -1,5 +1,6 @@
 package dev.lockstep.colo.link;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.machine.Member;
@@ -8,8 +9,10 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteExport;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.nbd.client.RemoteServer;
+import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
 
@@ -17,11 +20,22 @@ import java.time.Duration;
 ///
 /// @param target its `--listen` address, with the pair's name as the export
 /// @param monitor its `--monitor` address
+/// @param volumeId the ID of the volume in a cluster; otherwise empty
 /// @hidden
-public record Peer(NbdUri target, Address monitor, PairTls tls) {
+public record Peer(NbdUri target, Address monitor, PairTls tls, String volumeId) {
+    /// Creates the addresses of a node outside a cluster.
+    public Peer(NbdUri target, Address monitor, PairTls tls) {
+        this(target, monitor, tls, "");
+    }
+
     /// Returns the addresses of a member of the named volume.
-    public static Peer of(Member member, String volume, PairTls tls) {
-        return new Peer(new NbdUri(Address.parse(member.listen()), volume), Address.parse(member.monitor()), tls);
+    public static Peer of(Member member, String volume, String volumeId, PairTls tls) {
+        return new Peer(
+                new NbdUri(Address.parse(member.listen()), volume), Address.parse(member.monitor()), tls, volumeId);
+    }
+
+    VolumeSelector selector() {
+        return new VolumeSelector(target.export(), volumeId);
     }
 
     /// Returns the options for an export of the peer's `--listen` address.
@@ -56,6 +70,28 @@ public record Peer(NbdUri target, Address monitor, PairTls tls) {
 
     /// Connects to the monitor of the peer's node.
     public QmpClient connect(Duration timeout, QmpClient.Listener listener) throws IOException, InterruptedException {
-        return QmpClient.connect(monitor, timeout, tls.client(monitor), target.export(), listener);
+        QmpClient client = QmpClient.connect(
+                monitor, timeout, tls.client(monitor), selector().toString(), listener);
+        try {
+            if (!volumeId.isEmpty() && client.isHost() && !client.checksVolumeIds()) {
+                requireVolume(timeout);
+            }
+            return client;
+        } catch (IOException | InterruptedException | RuntimeException e) {
+            client.close();
+            throw e;
+        }
+    }
+
+    /// Checks which volume a host of release ab7866c3 runs under the name. A connection that was opened before the
+    /// check is to that volume, or has ended with an earlier one.
+    private void requireVolume(Duration timeout) throws IOException, InterruptedException {
+        try (QmpClient host = QmpClient.connect(monitor, timeout, tls.client(monitor), new QmpClient.Listener() {})) {
+            JsonNode report = host.execute("x-host-report", Json.object().put("volume", target.export()), timeout);
+            if (!report.path("volumes").has(volumeId)) {
+                throw new IOException(
+                        "the host at %s has no replica of the volume '%s'".formatted(monitor, selector()));
+            }
+        }
     }
 }

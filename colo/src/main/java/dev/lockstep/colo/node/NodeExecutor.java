@@ -210,7 +210,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             linked = node.memberList();
             peer.pointAt(linked.stream()
                     .filter(member -> !node.name().equals(Optional.of(member.name())))
-                    .collect(Collectors.toMap(Member::name, member -> Peer.of(member, options.name, options.tls))));
+                    .collect(Collectors.toMap(
+                            Member::name,
+                            member -> Peer.of(
+                                    member, options.name, exports.identity().id(), options.tls))));
         }
         peer.beat(node.sessions(), node::heartbeatNanos);
         peer.watchPrimary(

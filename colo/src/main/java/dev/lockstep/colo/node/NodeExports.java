@@ -7,6 +7,7 @@ import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.colo.machine.ReplicaState;
@@ -100,6 +101,7 @@ final class NodeExports implements HostVolume.Replica {
             shared = options.settings.negotiates() && options.settings.mode().mode() != Mode.COLO
                     ? new HostVolume(
                             options.name,
+                            VolumeIdentity.NONE,
                             options.settings.members().self().orElse(""),
                             server,
                             options.tls,
@@ -131,6 +133,10 @@ final class NodeExports implements HostVolume.Replica {
         public List<Export> list() {
             return List.of();
         }
+    }
+
+    VolumeIdentity identity() {
+        return shared == null ? VolumeIdentity.NONE : shared.identity();
     }
 
     TargetExports target() {

@@ -7,6 +7,7 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.volume.HostVolume;
@@ -19,6 +20,7 @@ import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.InstantSource;
@@ -39,6 +41,8 @@ import java.util.concurrent.Executors;
 /// Each volume is an export of its name. It either has a replica on this host or is only attached, and its clients keep
 /// their connections when that changes. A client of the monitor selects a volume when it connects. All methods may be
 /// called from any thread. Operations on different volumes do not wait for each other.
+///
+/// The queries and commands accept a [VolumeSelector], which does not match another volume with the same name.
 ///
 /// @hidden
 public final class NodeHost implements AutoCloseable {
@@ -123,26 +127,38 @@ public final class NodeHost implements AutoCloseable {
     /// @throws IllegalArgumentException if the name is invalid
     /// @throws IllegalStateException if the host has been closed
     public void attach(String volume, List<Member> members) {
-        entry(volume).volume().forwarder().addMembers(members);
+        entry(volume, VolumeIdentity.NONE).volume().forwarder().addMembers(members);
     }
 
-    private HostedVolume entry(String volume) {
+    /// Serves a volume of a cluster, as [#attach(String,List)] does. It connects only to hosts that have the same
+    /// volume.
+    ///
+    /// @throws IllegalStateException if another volume is attached under the name
+    public void attach(String volume, VolumeIdentity identity, List<Member> members) {
+        HostVolume served = entry(volume, identity).volume();
+        if (!served.identity().id().equals(identity.id())) {
+            throw new IllegalStateException("cannot serve '%s': another volume still has that name".formatted(volume));
+        }
+        served.forwarder().addMembers(members);
+    }
+
+    /// Returns the volume with a name. It is created with this identity if there is none.
+    private HostedVolume entry(String volume, VolumeIdentity identity) {
         OptionRules.checkName(volume);
         return volumes.computeIfAbsent(volume, _ -> {
             if (closed) {
                 throw new IllegalStateException("cannot serve '%s': the host has stopped".formatted(volume));
             }
             long timeout = NodeOptions.CLIENT_TIMEOUT_DEFAULT.toNanos();
-            return new HostedVolume(volume, new HostVolume(volume, options.name(), clients, options.tls(), timeout));
+            return new HostedVolume(
+                    volume, new HostVolume(volume, identity, options.name(), clients, options.tls(), timeout));
         });
     }
 
     private HostedVolume require(String volume) throws QmpException {
-        HostedVolume found = volumes.get(volume);
-        if (found == null) {
-            throw new QmpException("the host %s has no volume '%s'".formatted(options.name(), volume));
-        }
-        return found;
+        return find(volume)
+                .orElseThrow(
+                        () -> new QmpException("the host %s has no volume '%s'".formatted(options.name(), volume)));
     }
 
     /// Begins the options of a replica on this host, with the host's addresses, credentials and arbiter.
@@ -169,7 +185,7 @@ public final class NodeHost implements AutoCloseable {
                             .formatted(replica.name));
         }
         attach(replica.name, replica.members());
-        HostedVolume entry = entry(replica.name);
+        HostedVolume entry = entry(replica.name, VolumeIdentity.NONE);
         return entry.start(replica, new Hosting(entry.volume(), peers));
     }
 
@@ -204,7 +220,10 @@ public final class NodeHost implements AutoCloseable {
     }
 
     private Optional<HostedVolume> find(String volume) {
-        return Optional.ofNullable(volumes.get(volume));
+        VolumeSelector wanted = VolumeSelector.parse(volume);
+        return Optional.ofNullable(volumes.get(wanted.name()))
+                .filter(it -> wanted.id().isEmpty()
+                        || wanted.id().equals(it.volume().identity().id()));
     }
 
     /// Returns the replica of a volume on this host.
@@ -224,8 +243,8 @@ public final class NodeHost implements AutoCloseable {
 
     /// Waits until this host has a route to the primary of a volume, and returns whether it has.
     public boolean awaitServing(String volume, Duration timeout) throws InterruptedException {
-        HostedVolume entry = volumes.get(volume);
-        return entry != null && entry.volume().awaitServing(timeout);
+        Optional<HostedVolume> entry = find(volume);
+        return entry.isPresent() && entry.get().volume().awaitServing(timeout);
     }
 
     /// Whether this host has a route to the primary of a volume, and new clients see at least this size.

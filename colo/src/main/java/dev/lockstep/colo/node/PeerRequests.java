@@ -14,6 +14,7 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.qmp.Caller;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.Optional;
 import java.util.Set;
@@ -44,6 +45,13 @@ final class PeerRequests implements LinkProtocol.Receiver {
 
     @Override
     public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
+        if (request instanceof Message.Join join
+                && !executor.exports()
+                        .identity()
+                        .ownsHistory()
+                        .test(join.identity().pair())) {
+            throw new QmpException("this replica belongs to another volume with the name '%s'".formatted(options.name));
+        }
         Message.Reply reply = actor.call(request);
         boolean isMember = actor.node().hasMembers();
         if (reply instanceof Message.Joined joined && isMember) {

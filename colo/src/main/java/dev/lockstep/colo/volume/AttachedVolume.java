@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -26,7 +27,8 @@ public final class AttachedVolume implements AutoCloseable {
     private final CountDownLatch quit = new CountDownLatch(1);
 
     private AttachedVolume(String name, Address export, PairTls tls, Duration clientTimeout) {
-        volume = new HostVolume(name, "", SharedServer.forOneVolume(export, tls), tls, clientTimeout.toNanos());
+        volume = new HostVolume(
+                name, VolumeIdentity.NONE, "", SharedServer.forOneVolume(export, tls), tls, clientTimeout.toNanos());
         volume.commands(() -> null).forEach(command -> command.register(monitor));
         Command.action(
                         "quit",

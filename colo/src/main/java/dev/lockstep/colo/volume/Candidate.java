@@ -124,6 +124,16 @@ final class Candidate implements HostLink.Listener {
         }
         Optional<VolumeProtocol.Offer> offer = VolumeProtocol.decodeOffer(reply);
         condition = offer.isEmpty() ? "is not serving" : "has an outdated disk";
+        HostLink.Poll poll = onHostLink;
+        if (poll == null ? !peer.volumeId().isEmpty() : poll.isAmbiguous()) {
+            // Only an offer shows which volume has replied.
+            if (offer.isEmpty()) {
+                return offer;
+            }
+            if (!forwarder.identity().ownsHistory().test(offer.get().identity().pair())) {
+                throw new QmpException("it serves another volume with the same name");
+            }
+        }
         try {
             VolumeProtocol.decodeMembers(reply).ifPresent(it -> forwarder.follow(it.version(), it.members()));
         } catch (IllegalArgumentException e) {

@@ -2,6 +2,7 @@ package dev.lockstep.colo.volume;
 
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.nbd.Address;
 import java.util.List;
@@ -27,6 +28,7 @@ public final class Forwarder implements AutoCloseable {
 
     private final Volume volume;
     private final String pair;
+    private final VolumeIdentity identity;
     private final PairTls tls;
     private final BooleanSupplier takesPrimaryRole;
 
@@ -43,12 +45,17 @@ public final class Forwarder implements AutoCloseable {
     private volatile boolean closed;
 
     /// @param takesPrimaryRole whether the primary is asked to switch over when this host acquires the volume
-    Forwarder(String pair, Volume volume, PairTls tls, BooleanSupplier takesPrimaryRole) {
+    Forwarder(String pair, VolumeIdentity identity, Volume volume, PairTls tls, BooleanSupplier takesPrimaryRole) {
         this.pair = pair;
+        this.identity = identity;
         this.volume = volume;
         this.tls = tls;
         this.takesPrimaryRole = takesPrimaryRole;
         volume.onWait(this::pollSoon);
+    }
+
+    VolumeIdentity identity() {
+        return identity;
     }
 
     /// Also looks for the primary on these nodes, until a newer membership leaves them out. It does not block.
@@ -81,7 +88,7 @@ public final class Forwarder implements AutoCloseable {
     private List<Peer> peers(List<Member> members) {
         return members.stream()
                 .filter(member -> !member.name().equals(volume.host()))
-                .map(member -> Peer.of(member, pair, tls))
+                .map(member -> Peer.of(member, pair, identity.id(), tls))
                 .toList();
     }
 

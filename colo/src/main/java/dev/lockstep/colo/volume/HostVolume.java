@@ -3,6 +3,7 @@ package dev.lockstep.colo.volume;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
@@ -49,7 +50,13 @@ public final class HostVolume {
     ///
     /// @param host the member name of this host; empty if it has none
     /// @param clientTimeoutNanos how long a request waits for a route while there is no replica
-    public HostVolume(String name, String host, SharedServer server, PairTls tls, long clientTimeoutNanos) {
+    public HostVolume(
+            String name,
+            VolumeIdentity identity,
+            String host,
+            SharedServer server,
+            PairTls tls,
+            long clientTimeoutNanos) {
         this.name = name;
         absent = new NoReplica(clientTimeoutNanos);
         replica = absent;
@@ -60,7 +67,7 @@ public final class HostVolume {
                 () -> replica.clientTimeoutNanos(),
                 () -> replica.waitingFor(),
                 () -> replica.exportsChanged());
-        forwarder = new Forwarder(name, volume, tls, () -> replica.takesPrimaryRole());
+        forwarder = new Forwarder(name, identity, volume, tls, () -> replica.takesPrimaryRole());
     }
 
     private final class NoReplica implements Replica {
@@ -95,6 +102,10 @@ public final class HostVolume {
         public boolean takesPrimaryRole() {
             return false;
         }
+    }
+
+    public VolumeIdentity identity() {
+        return forwarder.identity();
     }
 
     public ClientServer clients() {

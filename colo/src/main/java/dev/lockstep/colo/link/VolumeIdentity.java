@@ -1,0 +1,16 @@
+package dev.lockstep.colo.link;
+
+import dev.lockstep.colo.machine.Nonce;
+import java.util.function.Predicate;
+
+/// Distinguishes a volume from others that have had, or will have, its name.
+///
+/// @param id what connections to other hosts name beside the volume's name; empty if the volume has only a name
+/// @param ownsHistory whether a membership record with this ID may be the volume's. It identifies the nodes of hosts
+///     whose release names no volume ID. It does not block
+///
+/// @hidden
+public record VolumeIdentity(String id, Predicate<Nonce> ownsHistory) {
+    /// The identity of a volume outside a cluster.
+    public static final VolumeIdentity NONE = new VolumeIdentity("", _ -> true);
+}

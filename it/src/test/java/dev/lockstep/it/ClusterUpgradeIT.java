@@ -1,0 +1,211 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Ports;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Random;
+import java.util.TreeMap;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Predicate;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Upgrades a cluster of the previous release as the guide describes, under a guest that must see no failure.
+@NeedsPeers
+class ClusterUpgradeIT {
+    private static final List<String> HOSTS = List.of("a", "b", "c");
+    private static final Duration TIMEOUT = Duration.ofMinutes(2);
+    private static final int SIZE = 4 << 20;
+
+    @TempDir
+    Path directory;
+
+    private final Map<String, Lockstep> services = new TreeMap<>();
+    private final History history = new History();
+    private final Random random = new Random(Seeds.get());
+
+    @RegisterExtension
+    final TestExecutionExceptionHandler attachLogs = (_, failure) -> {
+        services.values().forEach(service -> failure.addSuppressed(new AssertionError(service.toString())));
+        throw failure;
+    };
+
+    @AfterEach
+    void stop() {
+        services.values().forEach(Lockstep::close);
+    }
+
+    @Test
+    @Timeout(value = 15, unit = TimeUnit.MINUTES)
+    void a_rolling_upgrade_fails_and_loses_no_write() throws Exception {
+        Path released = UpgradeIT.previous();
+        try (Etcd etcd = new Etcd(directory)) {
+            for (String host : HOSTS) {
+                configure(host, etcd);
+                start(released, host);
+            }
+            awaitHealthy();
+            String id = execute("a", "volume-create", "{\"name\": \"vm1\", \"size\": %d}".formatted(SIZE))
+                    .path("id")
+                    .asText();
+            for (String host : HOSTS) {
+                // The guest's requests are forwarded by an old host, by a new one, and then by the one that restarts.
+                try (Writers guest = new Writers(
+                        export(host.equals("a") ? "b" : host.equals("b") ? "a" : "c"), random, history, SIZE)) {
+                    awaitWrites(guest);
+                    upgrade(host, guest);
+                    guest.stop();
+                    guest.flush();
+                    assertEquals(List.of(), guest.failures());
+                }
+                for (String reader : HOSTS) {
+                    verify(read(reader));
+                }
+                checkMixed(host);
+            }
+            for (String host : HOSTS) {
+                verify(ByteBuffer.wrap(
+                        Files.readAllBytes(directory.resolve("%s/vm1@%s/disk.raw".formatted(host, id)))));
+            }
+            assertEquals(
+                    "2",
+                    etcd.control("get --print-value-only lockstep/cluster/catalog/format")
+                            .strip());
+        }
+    }
+
+    private void upgrade(String host, Writers guest) {
+        String name = "{\"name\": \"%s\"}".formatted(host);
+        JsonNode _ = execute("c", "cluster-drain", name);
+        awaitStatus(
+                "c",
+                it -> it.at("/volumes/0/primary").isTextual()
+                        && !it.at("/volumes/0/primary").asText().equals(host)
+                        && it.at("/volumes/0/inSync").asInt() == HOSTS.size());
+        try (Lockstep old = Objects.requireNonNull(services.get(host))) {
+            assertEquals(0, old.terminate(), old::toString);
+        }
+        start(Lockstep.ROOT.resolve("lockstep"), host);
+        JsonNode _ = execute("c", "cluster-resume", name);
+        awaitHealthy();
+        awaitWrites(guest);
+    }
+
+    /// Checks the versions, and runs commands that pass between the releases.
+    private void checkMixed(String lastUpgraded) {
+        List<Integer> formats = HOSTS.stream()
+                .map(it -> it.compareTo(lastUpgraded) <= 0 ? 2 : 1)
+                .toList();
+        awaitStatus(
+                "a",
+                it -> it.path("hosts")
+                        .valueStream()
+                        .map(host -> host.path("format").asInt())
+                        .toList()
+                        .equals(formats));
+        if (!lastUpgraded.equals("c")) {
+            String coordinator = lastUpgraded.equals("a") ? "a" : "c";
+            JsonNode created = execute(coordinator, "volume-create", "{\"name\": \"vm2\", \"size\": 4096}");
+            assertEquals("healthy", created.path("health").asText(), created::toString);
+            JsonNode _ = execute(coordinator, "volume-verify", "{\"name\": \"vm1\", \"offset\": 0}");
+            JsonNode _ = execute(coordinator, "volume-delete", "{\"name\": \"vm2\"}");
+        }
+    }
+
+    private void configure(String host, Etcd etcd) throws IOException {
+        new DirectoryPool(directory.resolve(host), host).initialize();
+        Path key = Files.writeString(directory.resolve("psk"), "qemu:" + "5".repeat(64));
+        Files.setPosixFilePermissions(key, PosixFilePermissions.fromString("rw-------"));
+        Files.writeString(directory.resolve(host + ".host"), """
+            name = %1$s
+            pool = %2$s
+            export = unix:%2$s.sock
+            control = unix:%2$s.mon
+            listen = 127.0.0.1:%3$d
+            monitor = 127.0.0.1:%4$d
+            tls-psk = %5$s
+            etcd = etcd://127.0.0.1:%6$d
+            heartbeat-timeout = 20
+            """.formatted(
+                        host, directory.resolve(host), Ports.free(), Ports.free(), key, etcd.port()));
+    }
+
+    private void start(Path launcher, String host) {
+        services.put(
+                host,
+                Lockstep.start(
+                        launcher,
+                        "cluster",
+                        "serve",
+                        "--config",
+                        directory.resolve(host + ".host").toString()));
+    }
+
+    private JsonNode execute(String host, String command, String arguments) {
+        try (Monitor monitor = new Monitor("unix:" + directory.resolve(host + ".mon"))) {
+            return monitor.execute(command, arguments);
+        }
+    }
+
+    private void awaitStatus(String host, Predicate<JsonNode> condition) {
+        await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(250)).untilAsserted(() -> {
+            JsonNode status = execute(host, "cluster-status", "{}");
+            assertTrue(condition.test(status), status::toString);
+        });
+    }
+
+    private void awaitHealthy() {
+        HOSTS.forEach(host -> awaitStatus(
+                host,
+                it -> it.path("hosts").size() == HOSTS.size()
+                        && it.path("attention").isEmpty()));
+    }
+
+    private RemoteOptions export(String host) {
+        return RemoteOptions.of(new NbdUri(new Address.Unix(directory.resolve(host + ".sock")), "vm1"))
+                .withReconnectDelay(TIMEOUT);
+    }
+
+    private void awaitWrites(Writers guest) {
+        int writes = history.size() + 100;
+        await().atMost(TIMEOUT)
+                .until(() -> history.size() >= writes || !guest.failures().isEmpty());
+        assertEquals(List.of(), guest.failures());
+    }
+
+    private ByteBuffer read(String host) throws IOException {
+        try (RemoteDevice disk = RemoteDevice.open(export(host))) {
+            ByteBuffer content = ByteBuffer.allocate(SIZE);
+            disk.read(0, content);
+            return content.clear();
+        }
+    }
+
+    private void verify(ByteBuffer disk) {
+        List<String> findings = History.verify(disk, history, new History(), History.Cut.AT_THE_END);
+        assertEquals(List.of(), findings.stream().limit(10).toList());
+    }
+}
