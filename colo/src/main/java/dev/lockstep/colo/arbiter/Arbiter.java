@@ -62,26 +62,6 @@ public interface Arbiter extends AutoCloseable {
     /// state before then grants claims again. Does not block.
     default void peerInSync(long nanos) {}
 
-    /// Reads the membership record of a volume.
-    ///
-    /// @throws IOException if the arbiter could not store a change now
-    Optional<Membership> membership(Nonce volume) throws IOException, InterruptedException;
-
-    /// Whether a watch shows that the arbiter holds this record, so that it need not be read. The answer may be
-    /// slightly out of date.
-    ///
-    /// @throws IOException if the arbiter could not store a change now
-    default boolean confirms(Nonce volume, Membership record) throws IOException, InterruptedException {
-        return false;
-    }
-
-    /// Replaces the membership record of a volume if it equals `expected`. Repeating that is harmless.
-    ///
-    /// @return the record that is stored afterwards
-    /// @throws IOException if the outcome is unknown
-    Optional<Membership> replace(Identity history, Optional<Membership> expected, Membership next)
-            throws IOException, InterruptedException;
-
     /// Checks that the arbiter is reachable.
     void ping() throws IOException, InterruptedException;
 

@@ -16,7 +16,7 @@ import java.io.IOException;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/// An arbiter that keeps its state in etcd, under `lockstep/PAIR/`.
+/// The arbiter of a pair, which keeps its state in etcd, under `lockstep/PAIR/`.
 ///
 /// A claim is granted by a transaction that fails if the last grant or the primary's lease has
 /// changed since they were read. An idle pair creates no revisions.
@@ -32,9 +32,8 @@ public final class EtcdArbiter implements Arbiter {
     /// How often a claim is retried whose keys changed between the read and the transaction.
     private static final int ATTEMPTS_MAX = 8;
 
-    private final SharedEtcd shared;
+    private final ArbiterClient client;
     private final Etcd etcd;
-    private final AtomicBoolean closed = new AtomicBoolean();
     private final ClusterHistory history = new ClusterHistory();
 
     /// The lease of this process; 0 if it has none. Used only by the thread that calls [#renew].
@@ -44,8 +43,13 @@ public final class EtcdArbiter implements Arbiter {
     ///
     /// @throws IOException if the certificates cannot be read or used
     public EtcdArbiter(ArbiterOptions options) throws IOException {
-        shared = SharedEtcd.acquire(options);
-        etcd = shared.etcd;
+        this(new ArbiterClient(options));
+    }
+
+    /// Creates an arbiter that uses a client, and closes it.
+    public EtcdArbiter(ArbiterClient client) {
+        this.client = client;
+        etcd = client.shared.etcd;
     }
 
     /// The result of a read.
@@ -74,54 +78,7 @@ public final class EtcdArbiter implements Arbiter {
     public void check(Claim claim) throws IOException, InterruptedException {
         View view = read(claim.history().pair());
         require(claim, view);
-        requireNoAlarm(view.alarm());
-    }
-
-    @Override
-    public Optional<Membership> membership(Nonce volume) throws IOException, InterruptedException {
-        Etcd.Observed observed = etcd.read(PairKeys.range(volume));
-        PairKeys keys = PairKeys.parse(volume, observed.response());
-        requireNoAlarm(alarm(observed));
-        return keys.membership();
-    }
-
-    @Override
-    public boolean confirms(Nonce volume, Membership record) throws IOException, InterruptedException {
-        if (shared.isShared()) {
-            ping();
-        }
-        return shared.confirms(volume, record);
-    }
-
-    @Override
-    public Optional<Membership> replace(Identity history, Optional<Membership> expected, Membership next)
-            throws IOException, InterruptedException {
-        String members = PairKeys.key(history.pair(), PairKeys.MEMBERS);
-        String granted = PairKeys.key(history.pair(), PairKeys.GRANTED);
-        ObjectNode transaction = Json.object();
-        ArrayNode conditions = transaction.putArray("compare");
-        ArrayNode changes = transaction.putArray("success");
-        changes.addObject().putObject("requestPut").put("key", members).put("value", Etcd.encode(next.format()));
-        if (expected.isPresent()) {
-            conditions
-                    .addObject()
-                    .put("target", "VALUE")
-                    .put("key", members)
-                    .put("value", Etcd.encode(expected.get().format()));
-        } else {
-            PairKeys keys = PairKeys.parse(
-                    history.pair(), etcd.read(PairKeys.range(history.pair())).response());
-            if (next.version() == 1 && !Claim.allowsMembers(history, keys.grant())) {
-                return keys.membership();
-            }
-            conditions.addObject().put("target", "VERSION").put("key", members).put("version", 0);
-            conditions.addObject().put("target", "MOD").put("key", granted).put("modRevision", keys.grantRevision());
-            changes.addObject()
-                    .putObject("requestPut")
-                    .put("key", granted)
-                    .put("value", PairKeys.encode(Claim.closingGrant(history)));
-        }
-        return shared.transactions.run(history.pair(), transaction) ? Optional.of(next) : membership(history.pair());
+        ArbiterClient.requireNoAlarm(view.alarm());
     }
 
     private void require(Claim claim, View view) throws Refusal {
@@ -188,25 +145,7 @@ public final class EtcdArbiter implements Arbiter {
         PairKeys keys = PairKeys.parse(pair, observed.response());
         Optional<Grant> newest = history.record(
                 before, new ClusterHistory.Observation(pair, ClusterHistory.Position.of(observed), keys));
-        return new View(keys, newest, alarm(observed));
-    }
-
-    private static Optional<String> alarm(Etcd.Observed observed) {
-        return observed.status()
-                .path("errors")
-                .valueStream()
-                .map(JsonNode::asText)
-                .filter(error -> error.contains("alarm:"))
-                .map(error -> error.substring(error.indexOf("alarm:") + "alarm:".length())
-                        .strip())
-                .findFirst();
-    }
-
-    private static void requireNoAlarm(Optional<String> alarm) throws IOException {
-        if (alarm.isPresent()) {
-            throw new IOException(
-                    "etcd rejects writes because of the alarm %s (see `etcdctl alarm list`)".formatted(alarm.get()));
-        }
+        return new View(keys, newest, ArbiterClient.alarm(observed));
     }
 
     @Override
@@ -250,7 +189,7 @@ public final class EtcdArbiter implements Arbiter {
 
     /// Writes the keys that etcd has lost or never had.
     private void repair(Nonce pair, View view) throws IOException, InterruptedException {
-        requireNoAlarm(view.alarm());
+        ArbiterClient.requireNoAlarm(view.alarm());
         if (!view.newestGrant().equals(view.keys().grant())) {
             boolean _ = store(pair, view.newestGrant().orElseThrow(), view.keys(), false);
         }
@@ -277,21 +216,11 @@ public final class EtcdArbiter implements Arbiter {
 
     @Override
     public void ping() throws IOException, InterruptedException {
-        if (shared.isShared()) {
-            shared.requireHealth(() -> requireNoAlarm(alarm(readPrefix())));
-        } else {
-            Etcd.Observed _ = readPrefix();
-        }
-    }
-
-    private Etcd.Observed readPrefix() throws IOException, InterruptedException {
-        return etcd.read(Json.object().put("key", Etcd.encode("lockstep/")));
+        client.ping();
     }
 
     @Override
     public void close() {
-        if (!closed.getAndSet(true)) {
-            shared.release();
-        }
+        client.close();
     }
 }

@@ -1,0 +1,88 @@
+package dev.lockstep.colo.arbiter;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.machine.Claim;
+import dev.lockstep.colo.machine.Claim.Grant;
+import dev.lockstep.colo.machine.Claim.Terms;
+import dev.lockstep.colo.machine.Event.FailureSource;
+import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/// The arbiter of a volume with members: its membership record at `lockstep/PAIR/members`, which changes only by
+/// compare-and-swap. Thread-safe.
+///
+/// @hidden
+public final class MembershipStore {
+    private final ArbiterClient client;
+    private final SharedEtcd shared;
+    private final Etcd etcd;
+
+    public MembershipStore(ArbiterClient client) {
+        this.client = client;
+        shared = client.shared;
+        etcd = shared.etcd;
+    }
+
+    /// Reads the membership record of a volume.
+    ///
+    /// @throws IOException if etcd could not store a change now
+    public Optional<Membership> membership(Nonce volume) throws IOException, InterruptedException {
+        Etcd.Observed observed = etcd.read(PairKeys.range(volume));
+        PairKeys keys = PairKeys.parse(volume, observed.response());
+        ArbiterClient.requireNoAlarm(ArbiterClient.alarm(observed));
+        return keys.membership();
+    }
+
+    /// Whether a watch shows that etcd holds this record, so that it need not be read. The answer may be
+    /// slightly out of date.
+    ///
+    /// @throws IOException if etcd could not store a change now
+    public boolean confirms(Nonce volume, Membership record) throws IOException, InterruptedException {
+        if (shared.isShared()) {
+            client.ping();
+        }
+        return shared.confirms(volume, record);
+    }
+
+    /// Replaces the membership record of a volume if it equals `expected`. Repeating that is harmless.
+    ///
+    /// @return the record that is stored afterwards
+    /// @throws IOException if the outcome is unknown
+    public Optional<Membership> replace(Identity history, Optional<Membership> expected, Membership next)
+            throws IOException, InterruptedException {
+        String members = PairKeys.key(history.pair(), PairKeys.MEMBERS);
+        String granted = PairKeys.key(history.pair(), PairKeys.GRANTED);
+        ObjectNode transaction = Json.object();
+        ArrayNode conditions = transaction.putArray("compare");
+        ArrayNode changes = transaction.putArray("success");
+        changes.addObject().putObject("requestPut").put("key", members).put("value", Etcd.encode(next.format()));
+        if (expected.isPresent()) {
+            conditions
+                    .addObject()
+                    .put("target", "VALUE")
+                    .put("key", members)
+                    .put("value", Etcd.encode(expected.get().format()));
+        } else {
+            PairKeys keys = PairKeys.parse(
+                    history.pair(), etcd.read(PairKeys.range(history.pair())).response());
+            if (next.version() == 1 && !Claim.allowsMembers(history, keys.grant())) {
+                return keys.membership();
+            }
+            conditions.addObject().put("target", "VERSION").put("key", members).put("version", 0);
+            conditions.addObject().put("target", "MOD").put("key", granted).put("modRevision", keys.grantRevision());
+            changes.addObject()
+                    .putObject("requestPut")
+                    .put("key", granted)
+                    .put("value", PairKeys.encode(Claim.closingGrant(history)));
+        }
+        return shared.transactions.run(history.pair(), transaction) ? Optional.of(next) : membership(history.pair());
+    }
+}
