@@ -1,5 +1,6 @@
 package dev.lockstep.colo;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.Fence;
@@ -61,6 +62,11 @@ public final class Actor implements AutoCloseable {
         /// Whether the node has clients. It is asked before each step.
         default boolean hasClients() {
             return false;
+        }
+
+        /// Runs a command on the monitor of a member, or of a pair's peer.
+        default JsonNode callPeer(String member, LinkProtocol.Call call) throws IOException, InterruptedException {
+            throw new IOException("there is no peer");
         }
 
         /// Returns what fences a silent primary; null for nothing. The actor's constructor calls this.
@@ -151,7 +157,8 @@ public final class Actor implements AutoCloseable {
     /// @throws IOException if the arbiter's certificates cannot be read
     public Actor(String name, Step first, RecordStore store, @Nullable ArbiterOptions arbiter, Executor executor)
             throws IOException {
-        this.arbitration = arbiter == null ? null : new Arbitration(arbiter, executor.peerFence(), this);
+        this.arbitration =
+                arbiter == null ? null : new Arbitration(arbiter, executor.peerFence(), this, executor::callPeer);
         this.executor = executor;
         this.store = store;
         this.node = first.node();
@@ -190,6 +197,11 @@ public final class Actor implements AutoCloseable {
         return arbitration == null ? null : arbitration.fault();
     }
 
+    /// Returns the comparison of this node's arbiter with those of its peers; empty without an arbiter.
+    public Optional<ArbiterComparison> arbiterComparison() {
+        return Optional.ofNullable(arbitration).map(Arbitration::comparison);
+    }
+
     /// Returns the current state.
     public ReplicaState node() {
         return node;
@@ -221,6 +233,9 @@ public final class Actor implements AutoCloseable {
     ///
     /// @return why it was rejected; empty if it was carried out
     public Optional<String> ask(Order order) throws InterruptedException {
+        if (order instanceof Order.Failover failover && failover.force()) {
+            arbiterComparison().ifPresent(ArbiterComparison::override);
+        }
         return exchange(answers, request -> new Event.OperatorCommand(request, order), Optional.of(STOPPED));
     }
 

@@ -1,23 +1,14 @@
 package dev.lockstep.colo;
 
 import dev.lockstep.colo.arbiter.ArbiterClient;
-import dev.lockstep.colo.arbiter.MembershipStore;
-import dev.lockstep.colo.arbiter.Arbiter;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
-import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
-import dev.lockstep.colo.machine.Event;
-import dev.lockstep.colo.machine.Event.FailureSource;
-import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
 import java.io.IOException;
-import java.util.Map;
-import java.util.Optional;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
@@ -27,7 +18,8 @@ final class Arbitration implements AutoCloseable {
     interface Protocol {
         /// Polls the arbiter for a node that has a record, and returns a warning for the operator, or null. One thread
         /// calls this.
-        @Nullable String poll(ReplicaState node, Nonce pair) throws IOException, InterruptedException;
+        @Nullable
+        String poll(ReplicaState node, Nonce pair) throws IOException, InterruptedException;
 
         long pollNanos(ReplicaState node);
 
@@ -37,6 +29,7 @@ final class Arbitration implements AutoCloseable {
 
     private final ArbiterClient client;
     private final Actor actor;
+    private final ArbiterComparison comparison;
     private final PairArbitration pair;
     private final MemberArbitration members;
     private final Thread poller = Thread.ofVirtual().name("colo-arbiter").unstarted(this::run);
@@ -44,17 +37,26 @@ final class Arbitration implements AutoCloseable {
     /// Why the arbiter cannot be used; null if it can.
     private volatile @Nullable String lastError;
 
+    /// What the last successful poll has reported; null if nothing.
+    private volatile @Nullable String warning;
+
     private volatile boolean closed;
 
-    Arbitration(ArbiterOptions options, @Nullable Fence fence, Actor actor) throws IOException {
+    Arbitration(ArbiterOptions options, @Nullable Fence fence, Actor actor, ArbiterComparison.Transport peers)
+            throws IOException {
         this.actor = actor;
         client = new ArbiterClient(options);
-        members = new MemberArbitration(client, fence, actor);
-        pair = new PairArbitration(client, fence, actor, members);
+        comparison = new ArbiterComparison(client, actor::node, peers);
+        members = new MemberArbitration(client, comparison, fence, actor);
+        pair = new PairArbitration(client, comparison, fence, actor, members);
     }
 
     private Protocol protocol(ReplicaState node) {
         return node.hasMembers() ? members : pair;
+    }
+
+    ArbiterComparison comparison() {
+        return comparison;
     }
 
     void start() {
@@ -71,7 +73,9 @@ final class Arbitration implements AutoCloseable {
     /// Returns why the arbiter cannot be used; null if it can.
     @Nullable
     String fault() {
-        return lastError;
+        String error = lastError;
+        String difference = error == null ? comparison.fault() : error;
+        return difference == null ? warning : difference;
     }
 
     /// Submits a pair's claim in the background, and posts the outcome.
@@ -89,12 +93,14 @@ final class Arbitration implements AutoCloseable {
             ReplicaState node = actor.node();
             Protocol protocol = protocol(node);
             try {
-                lastError = poll(protocol, node);
+                warning = poll(protocol, node);
+                lastError = null;
             } catch (IOException | RuntimeException e) {
                 lastError = reason(e) + "; meanwhile " + protocol.consequence();
             } catch (InterruptedException _) {
                 return;
             }
+            comparison.refresh();
             // All nodes of a process wake together, which costs less than one after the other.
             long interval = protocol.pollNanos(node);
             LockSupport.parkNanos(interval - Math.floorMod(System.nanoTime(), interval));

@@ -116,6 +116,11 @@ public final class LinkProtocol {
             return Optional.empty();
         }
 
+        /// Receives the ID of a primary's arbiter, and returns that of this node's; empty if it has none.
+        default String compareArbiter(String primary, String store) throws InterruptedException {
+            return "";
+        }
+
         Common common();
     }
 
@@ -251,6 +256,7 @@ public final class LinkProtocol {
                         "Between nodes: reports that the sender has continued alone.",
                         PeerStale.class,
                         it -> call(node, new Message.PeerStale(it.identity().parse()))),
+                ArbiterComparison.command(node),
                 Command.query(PREPARE, "Between nodes: connects to the primary before a switchover.", _ -> {
                     node.prepareTakeOver();
                     return Json.object();

@@ -1,24 +1,18 @@
 package dev.lockstep.colo;
 
 import dev.lockstep.colo.arbiter.ArbiterClient;
-import dev.lockstep.colo.arbiter.MembershipStore;
-import dev.lockstep.colo.arbiter.Arbiter;
-import dev.lockstep.colo.arbiter.ArbiterOptions;
-import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.arbiter.Fence;
+import dev.lockstep.colo.arbiter.MembershipStore;
 import dev.lockstep.colo.machine.Action;
-import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
-import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.Role;
 import java.io.IOException;
 import java.util.Map;
 import java.util.Optional;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
 /// A member's use of its arbiter: it reads and changes the membership record.
@@ -30,6 +24,7 @@ final class MemberArbitration implements Arbitration.Protocol {
     private static final int REPORT_POLLS = 10;
 
     private final MembershipStore store;
+    private final ArbiterComparison comparison;
     private final @Nullable Fence fence;
     private final Actor actor;
 
@@ -38,8 +33,9 @@ final class MemberArbitration implements Arbitration.Protocol {
 
     private long unchangedPolls;
 
-    MemberArbitration(ArbiterClient client, @Nullable Fence fence, Actor actor) {
+    MemberArbitration(ArbiterClient client, ArbiterComparison comparison, @Nullable Fence fence, Actor actor) {
         this.store = new MembershipStore(client);
+        this.comparison = comparison;
         this.fence = fence;
         this.actor = actor;
     }
@@ -57,6 +53,13 @@ final class MemberArbitration implements Arbitration.Protocol {
 
     private Optional<Membership> fenceAndReplace(Action.ReplaceMembership change)
             throws IOException, InterruptedException {
+        ReplicaState node = actor.node();
+        if (node.role() == Role.SECONDARY) {
+            comparison.requireStoreOfPrimary();
+        } else if (!change.expected().equals(node.membership())) {
+            // A store that lacks this node's record may not be the one that the other members use.
+            comparison.announce();
+        }
         if (fence != null && change.fences().isPresent() && fence.isNeeded()) {
             // The primary may have continued without this node, or another member may have been promoted.
             Optional<Membership> stored = store.membership(change.history().pair());

@@ -1,24 +1,18 @@
 package dev.lockstep.colo;
 
-import dev.lockstep.colo.arbiter.ArbiterClient;
-import dev.lockstep.colo.arbiter.MembershipStore;
 import dev.lockstep.colo.arbiter.Arbiter;
-import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.arbiter.ArbiterClient;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.arbiter.Fence;
-import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
-import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import java.io.IOException;
-import java.util.Map;
-import java.util.Optional;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.LockSupport;
 import org.jspecify.annotations.Nullable;
 
 /// A pair's use of its arbiter: it submits claims, keeps a lease on the primary, and watches that on the secondary.
@@ -29,6 +23,7 @@ final class PairArbitration implements Arbitration.Protocol {
     private static final int POLLS_WITHOUT_LEASE_MAX = 10;
 
     private final Arbiter arbiter;
+    private final ArbiterComparison comparison;
     private final @Nullable Fence fence;
     private final Actor actor;
     private final MemberArbitration conversion;
@@ -40,15 +35,22 @@ final class PairArbitration implements Arbitration.Protocol {
     private int pollsWithoutLease;
 
     /// @param conversion reads the membership record that ends the pair
-    PairArbitration(ArbiterClient client, @Nullable Fence fence, Actor actor, MemberArbitration conversion) {
+    PairArbitration(
+            ArbiterClient client,
+            ArbiterComparison comparison,
+            @Nullable Fence fence,
+            Actor actor,
+            MemberArbitration conversion) {
         this.arbiter = new EtcdArbiter(client);
+        this.comparison = comparison;
         this.fence = fence;
         this.actor = actor;
         this.conversion = conversion;
     }
 
     /// Returns why the last claim was not granted; null if it was.
-    @Nullable String refusal() {
+    @Nullable
+    String refusal() {
         return refusal;
     }
 
@@ -59,6 +61,9 @@ final class PairArbitration implements Arbitration.Protocol {
 
     private Event ask(Claim claim, long ticket) {
         try {
+            if (claim.role() == Role.SECONDARY) {
+                comparison.requireStoreOfPrimary();
+            }
             if (fence != null && claim.terms().fencesPeer()) {
                 arbiter.check(claim);
                 if (fence.isNeeded()) {

@@ -55,6 +55,7 @@ final class Etcd implements AutoCloseable {
     private final Release release;
     private final int port = Ports.free();
     private final int peerPort = Ports.free();
+    private int advertisedPort = peerPort;
     private final boolean secured;
     private List<Etcd> members = List.of(this);
     private String data = "etcd-" + port;
@@ -104,6 +105,14 @@ final class Etcd implements AutoCloseable {
         etcd.control("user grant-role %s pairs".formatted(USER));
         etcd.control("auth enable");
         return members;
+    }
+
+    /// Starts another cluster with this one's cluster ID, as two members with default settings have.
+    Etcd startNamesake() {
+        Etcd other = new Etcd(directory, release, false);
+        other.advertisedPort = advertisedPort;
+        other.start();
+        return other;
     }
 
     /// Runs `etcdctl` and returns its output.
@@ -204,7 +213,7 @@ final class Etcd implements AutoCloseable {
     }
 
     private String peerUrl() {
-        return "http://127.0.0.1:" + peerPort;
+        return "http://127.0.0.1:" + advertisedPort;
     }
 
     private String initialCluster() {
@@ -224,7 +233,7 @@ final class Etcd implements AutoCloseable {
                 "--election-timeout=" + electionMillis,
                 "--listen-client-urls=" + client,
                 "--advertise-client-urls=" + client,
-                "--listen-peer-urls=" + peer,
+                "--listen-peer-urls=http://127.0.0.1:" + peerPort,
                 "--initial-advertise-peer-urls=" + peer,
                 "--initial-cluster=" + initialCluster()));
         if (secured) {

@@ -7,7 +7,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.colo.arbiter.Arbiter;
+import dev.lockstep.colo.arbiter.ArbiterClient;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
+import dev.lockstep.colo.arbiter.MembershipStore;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Terms;
 import dev.lockstep.colo.machine.Event.FailureSource;
@@ -47,6 +49,7 @@ class EtcdFaultsIT {
     Path directory;
 
     private Etcd etcd;
+    private ArbiterClient client;
     private Arbiter primary;
     private Arbiter secondary;
 
@@ -57,7 +60,8 @@ class EtcdFaultsIT {
     @BeforeEach
     void start() throws Exception {
         etcd = new Etcd(directory, release());
-        primary = arbiter();
+        client = new ArbiterClient(etcd.arbiterOptions());
+        primary = new EtcdArbiter(client);
         secondary = arbiter();
         awaitEtcd();
         primary.renew(PAIR);
@@ -86,19 +90,20 @@ class EtcdFaultsIT {
 
     @Test
     void simultaneous_changes_of_many_records_share_revisions_and_each_has_one_winner() throws Exception {
+        MembershipStore store = new MembershipStore(client);
         int volumes = 80;
         List<Callable<Optional<Membership>>> claims = new ArrayList<>();
         for (int volume = 0; volume < volumes; volume++) {
             Identity history = Identity.first(new Nonce(7, volume));
-            assertEquals(Optional.of(record(1, "A")), primary.replace(history, Optional.empty(), record(1, "A")));
-            claims.add(() -> primary.replace(history, Optional.of(record(1, "A")), record(2, "A")));
-            claims.add(() -> secondary.replace(history, Optional.of(record(1, "A")), record(2, "B")));
+            assertEquals(Optional.of(record(1, "A")), store.replace(history, Optional.empty(), record(1, "A")));
+            claims.add(() -> store.replace(history, Optional.of(record(1, "A")), record(2, "A")));
+            claims.add(() -> store.replace(history, Optional.of(record(1, "A")), record(2, "B")));
         }
         long before = revision();
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             List<Future<Optional<Membership>>> outcomes = threads.invokeAll(claims);
             for (int volume = 0; volume < volumes; volume++) {
-                Optional<Membership> stored = primary.membership(new Nonce(7, volume));
+                Optional<Membership> stored = store.membership(new Nonce(7, volume));
                 assertEquals(2, stored.orElseThrow().version());
                 assertEquals(stored, outcomes.get(2 * volume).get());
                 assertEquals(stored, outcomes.get(2 * volume + 1).get());

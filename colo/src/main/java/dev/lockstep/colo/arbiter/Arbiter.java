@@ -2,8 +2,6 @@ package dev.lockstep.colo.arbiter;
 
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Event.FailureSource;
-import dev.lockstep.colo.machine.Identity;
-import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
 import java.util.Optional;

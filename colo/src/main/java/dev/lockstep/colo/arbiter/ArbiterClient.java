@@ -1,19 +1,11 @@
 package dev.lockstep.colo.arbiter;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.colo.machine.Claim;
-import dev.lockstep.colo.machine.Claim.Grant;
-import dev.lockstep.colo.machine.Claim.Terms;
-import dev.lockstep.colo.machine.Event.FailureSource;
-import dev.lockstep.colo.machine.Identity;
-import dev.lockstep.colo.machine.Membership;
-import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
+import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /// One node's connection to etcd, for both protocols. Thread-safe.
@@ -33,14 +25,56 @@ public final class ArbiterClient implements AutoCloseable {
     /// Checks that etcd is reachable.
     public void ping() throws IOException, InterruptedException {
         if (shared.isShared()) {
-            shared.requireHealth(() -> requireNoAlarm(alarm(readPrefix())));
+            shared.requireHealth(() -> requireNoAlarm(alarm(readStore())));
         } else {
-            Etcd.Observed _ = readPrefix();
+            Etcd.Observed _ = readStore();
         }
     }
 
-    private Etcd.Observed readPrefix() throws IOException, InterruptedException {
-        return shared.etcd.read(Json.object().put("key", Etcd.encode("lockstep/")));
+    private Etcd.Observed readStore() throws IOException, InterruptedException {
+        Etcd.Observed observed = shared.etcd.read(storeKey());
+        if (alarm(observed).isEmpty()) {
+            String _ = identify(observed.response());
+        }
+        return observed;
+    }
+
+    /// Returns what distinguishes the etcd cluster that was read last from all others; empty if that is unknown. It
+    /// does not block.
+    ///
+    /// etcd derives its cluster ID from the peer URLs, so two clusters with default settings have the same. The ID
+    /// therefore also has the random value of `lockstep/store`, which the first client creates.
+    public String storeId() {
+        return shared.storeId;
+    }
+
+    /// Reads the [#storeId] from etcd.
+    public String readStoreId() throws IOException, InterruptedException {
+        return identify(shared.etcd.call("kv/range", storeKey()));
+    }
+
+    private String identify(JsonNode range) throws IOException, InterruptedException {
+        JsonNode found = range;
+        if (range.path("kvs").isEmpty()) {
+            ObjectNode create = Json.object();
+            create.putArray("compare").add(storeKey().put("target", "VERSION").put("version", 0));
+            create.putArray("success")
+                    .addObject()
+                    .set(
+                            "requestPut",
+                            storeKey()
+                                    .put("value", Etcd.encode(UUID.randomUUID().toString())));
+            JsonNode _ = shared.etcd.call("kv/txn", create);
+            found = shared.etcd.call("kv/range", storeKey());
+        }
+        String id = found.path("header").path("cluster_id").asText() + "/"
+                + Etcd.decode(found.path("kvs").path(0).path("value"));
+        shared.storeId = id;
+        return id;
+    }
+
+    private static ObjectNode storeKey() {
+        return Json.object().put("key", Etcd.encode("lockstep/store"));
     }
 
     static Optional<String> alarm(Etcd.Observed observed) {

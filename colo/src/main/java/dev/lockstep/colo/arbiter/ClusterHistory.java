@@ -51,7 +51,7 @@ final class ClusterHistory {
     }
 
     /// The result of a read. A later read is compared only with one that ended before it began.
-    record Observation(Nonce pair, Position position, PairKeys keys) {}
+    record Observation(Nonce pair, Position position, PairKeys keys, String storeId) {}
 
     private final ReentrantLock lock = new ReentrantLock();
 
@@ -103,7 +103,12 @@ final class ClusterHistory {
         boolean deleted = (before.keys().registered() && !now.keys().registered())
                 || now.keys().grantRevision() < before.keys().grantRevision();
         String regression = now.position().regressionFrom(before.position());
-        return regression == null && deleted ? "keys of this pair were deleted" : regression;
+        if (regression != null || deleted) {
+            return regression == null ? "keys of this pair were deleted" : regression;
+        }
+        return before.storeId().isEmpty() || before.storeId().equals(now.storeId())
+                ? null
+                : "another cluster has responded";
     }
 
     /// Records that etcd has stored a grant for this node, which supersedes any that were lost.

@@ -7,14 +7,11 @@ import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.Claim.Grant;
 import dev.lockstep.colo.machine.Claim.Terms;
 import dev.lockstep.colo.machine.Event.FailureSource;
-import dev.lockstep.colo.machine.Identity;
-import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicBoolean;
 
 /// The arbiter of a pair, which keeps its state in etcd, under `lockstep/PAIR/`.
 ///
@@ -143,8 +140,10 @@ public final class EtcdArbiter implements Arbiter {
         ClusterHistory.Observation before = history.latest();
         Etcd.Observed observed = etcd.read(PairKeys.range(pair));
         PairKeys keys = PairKeys.parse(pair, observed.response());
+        // Under an alarm, the ID cannot be created.
+        String store = ArbiterClient.alarm(observed).isEmpty() ? client.readStoreId() : client.storeId();
         Optional<Grant> newest = history.record(
-                before, new ClusterHistory.Observation(pair, ClusterHistory.Position.of(observed), keys));
+                before, new ClusterHistory.Observation(pair, ClusterHistory.Position.of(observed), keys, store));
         return new View(keys, newest, ArbiterClient.alarm(observed));
     }
 

@@ -1,20 +1,14 @@
 package dev.lockstep.colo.arbiter;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim;
-import dev.lockstep.colo.machine.Claim.Grant;
-import dev.lockstep.colo.machine.Claim.Terms;
-import dev.lockstep.colo.machine.Event.FailureSource;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicBoolean;
 
 /// The arbiter of a volume with members: its membership record at `lockstep/PAIR/members`, which changes only by
 /// compare-and-swap. Thread-safe.
@@ -46,9 +40,7 @@ public final class MembershipStore {
     ///
     /// @throws IOException if etcd could not store a change now
     public boolean confirms(Nonce volume, Membership record) throws IOException, InterruptedException {
-        if (shared.isShared()) {
-            client.ping();
-        }
+        client.ping();
         return shared.confirms(volume, record);
     }
 

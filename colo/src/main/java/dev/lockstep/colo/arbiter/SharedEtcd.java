@@ -32,6 +32,10 @@ final class SharedEtcd implements EtcdMirror.Listener {
 
     final Etcd etcd;
     final TransactionBatcher transactions;
+
+    /// See [ArbiterClient#storeId].
+    volatile String storeId = "";
+
     private final ArbiterOptions options;
     private final AtomicInteger users = new AtomicInteger();
     private @Nullable EtcdMirror mirror;

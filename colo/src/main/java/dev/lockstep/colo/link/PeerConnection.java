@@ -1,5 +1,6 @@
 package dev.lockstep.colo.link;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Member;
@@ -27,6 +28,9 @@ public final class PeerConnection implements AutoCloseable {
 
         /// Returns what the peer must have too, for a pair of this name.
         LinkProtocol.Common common(String name);
+
+        /// Exchanges what a member must know before it is joined.
+        void prepareJoin(String member) throws IOException, InterruptedException;
 
         /// Adds the ranges that only the peer has written to the out-of-sync blocks.
         void merge(Message.Known peer) throws IOException;
@@ -87,12 +91,21 @@ public final class PeerConnection implements AutoCloseable {
 
     private Event exchange(long call, String member, Message.Request request) {
         try {
-            return new Event.Replied(call, link(member).ask(request));
+            Message.Reply reply = link(member).ask(request);
+            if (request instanceof Message.Query query && query.joining()) {
+                host.prepareJoin(member);
+            }
+            return new Event.Replied(call, reply);
         } catch (QmpException e) {
             return new Event.Refused(call, LinkProtocol.refusal(e.description()));
         } catch (IOException | InterruptedException | RuntimeException | Error e) {
             return new Event.Unreachable(call, Objects.requireNonNullElse(e.getMessage(), e.toString()));
         }
+    }
+
+    /// Runs a command that a member's release may lack, and waits for its return value.
+    public JsonNode execute(String member, LinkProtocol.Call call) throws IOException, InterruptedException {
+        return link(member).executeOptional(call);
     }
 
     /// Lets the peer connect to this node before a switchover, so that the clients do not wait for that.

@@ -194,14 +194,25 @@ final class PeerLink implements AutoCloseable {
                 .asLong();
     }
 
-    private JsonNode execute(LinkProtocol.Call call) throws IOException, InterruptedException {
-        QmpClient connection = connect();
+    /// Runs a command whose absence does not show that the peer's host has no replica.
+    JsonNode executeOptional(LinkProtocol.Call call) throws IOException, InterruptedException {
+        return execute(connect(), call);
+    }
+
+    private JsonNode execute(QmpClient connection, LinkProtocol.Call call) throws IOException, InterruptedException {
         try {
             return connection.execute(call.name(), call.arguments(), ioTimeout);
         } catch (SocketTimeoutException e) {
             // The peer's host may have restarted without closing the connection.
             connection.close();
             throw e;
+        }
+    }
+
+    private JsonNode execute(LinkProtocol.Call call) throws IOException, InterruptedException {
+        QmpClient connection = connect();
+        try {
+            return execute(connection, call);
         } catch (QmpException e) {
             if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND && connection.isHost()) {
                 // The connection was made before the host had started its replica, and would never reach it.

@@ -1,9 +1,11 @@
 package dev.lockstep.colo.node;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.ArbiterComparison;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairNodes;
@@ -192,6 +194,19 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     @Override
     public @Nullable Fence peerFence() {
         return fence;
+    }
+
+    @Override
+    public JsonNode callPeer(String member, LinkProtocol.Call call) throws IOException, InterruptedException {
+        return peer.execute(member, call);
+    }
+
+    @Override
+    public void prepareJoin(String member) throws IOException, InterruptedException {
+        Optional<ArbiterComparison> comparison = actor.arbiterComparison();
+        if (comparison.isPresent()) {
+            comparison.get().send(member);
+        }
     }
 
     @Override

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.ArbiterComparison;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
@@ -82,6 +83,12 @@ final class PeerRequests implements LinkProtocol.Receiver {
                 executor.peer().connectAhead(member);
             }
         }
+    }
+
+    @Override
+    public String compareArbiter(String primary, String store) throws InterruptedException {
+        Optional<ArbiterComparison> comparison = actor.arbiterComparison();
+        return comparison.isEmpty() ? "" : comparison.get().receive(primary, store);
     }
 
     @Override
