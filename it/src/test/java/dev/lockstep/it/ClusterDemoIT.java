@@ -5,10 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.NeedsPeers;
 import java.time.Duration;
 import java.util.List;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 
 /// Runs `lockstep demo cluster`.
 @NeedsPeers
+@Order(1)
 class ClusterDemoIT {
     @Test
     void the_demo_rebuilds_the_replicas_of_a_killed_host() {

@@ -5,7 +5,6 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /// Fresh Debian 13 hosts without Java, each under its own systemd: `it/rigs/hosts`.
@@ -16,16 +15,21 @@ record Hosts(Path directory) implements AutoCloseable {
     /// The directory of hosts that outlive the tests, for which `dist/` is used as it is; null if there is none.
     private static final @Nullable String KEPT = System.getProperty("lockstep.hosts");
 
-    private static final AtomicBoolean PACKAGED = new AtomicBoolean(KEPT != null);
+    private static boolean packaged = KEPT != null;
 
-    /// Boots hosts that have the package in `dist/` and a [CounterGuest] as `guest.qcow2`, both in root's home. The
-    /// first call builds the package.
-    static Hosts withPackage(Path temporary, String... names) {
-        Hosts hosts = new Hosts(KEPT == null ? temporary : Path.of(KEPT));
-        if (!PACKAGED.get()) {
-            hosts.build("rm -f dist/lockstep_*.deb; " + Guide.read("install").get("./package"));
-            PACKAGED.set(true);
+    /// Builds the package and the archive in `dist/`, once for all tests.
+    static synchronized void buildPackage() {
+        if (!packaged) {
+            Peer.run(shell("rm -f dist/lockstep[-_]*; " + Guide.read("install").get("./package")), LIMIT)
+                    .expectSuccess();
+            packaged = true;
         }
+    }
+
+    /// Boots hosts that have the package in `dist/` and a [CounterGuest] as `guest.qcow2`, both in root's home.
+    static Hosts withPackage(Path temporary, String... names) {
+        buildPackage();
+        Hosts hosts = new Hosts(KEPT == null ? temporary : Path.of(KEPT));
         try {
             hosts.up(names);
             hosts.build("""
@@ -45,10 +49,15 @@ record Hosts(Path directory) implements AutoCloseable {
 
     /// Runs commands in the checkout, with the hosts' shared directory in `$share`.
     void build(String commands) {
-        ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(Lockstep.ROOT.toFile());
-        shell.environment().put("LOCKSTEP_NO_BUILD", "1");
+        ProcessBuilder shell = shell(commands);
         shell.environment().put("share", share().toString());
         Peer.run(shell, LIMIT).expectSuccess();
+    }
+
+    private static ProcessBuilder shell(String commands) {
+        ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(Lockstep.ROOT.toFile());
+        shell.environment().put("LOCKSTEP_NO_BUILD", "1");
+        return shell;
     }
 
     /// Creates hosts at 10.0.0.11 and the following addresses, unless they exist, and waits until they have booted.

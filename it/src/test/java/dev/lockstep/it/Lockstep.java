@@ -24,6 +24,7 @@ import org.jspecify.annotations.Nullable;
 /// kills the process.
 final class Lockstep implements AutoCloseable {
     static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
+    static final String LAST_RELEASE = "ab7866c3";
     private static final Path LAUNCHER = ROOT.resolve("lockstep");
     /// The time limit for a command that runs to completion.
     static final Duration RUN_LIMIT = Duration.ofMinutes(1);
@@ -44,6 +45,13 @@ final class Lockstep implements AutoCloseable {
         this.errors = errors;
         this.outputLines = outputLines;
         this.uri = uri;
+    }
+
+    /// Returns whether the checkout's history has the last release, which a shallow clone lacks.
+    static boolean hasLastRelease() {
+        return Peer.run("git", "-C", ROOT.toString(), "cat-file", "-e", LAST_RELEASE)
+                        .exit()
+                == 0;
     }
 
     /// Starts a server and returns once it printed its `ready:` line.

@@ -5,32 +5,26 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Stream;
-import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Runs the unpacked Debian package with nothing but the base system on the path.
-@SoakOnly
 @NeedsPeers
-@Order(1)
+@Isolated("building the package takes both cores, and would starve the servers of other tests")
 class PackageIT {
-    private static final Duration LIMIT = Duration.ofMinutes(8);
-
     @TempDir
     private Path directory;
 
     @Test
     void the_package_is_self_contained() throws Exception {
-        Peer.run(new ProcessBuilder(Lockstep.ROOT.resolve("package").toString()), LIMIT)
-                .expectSuccess();
+        Hosts.buildPackage();
         try (Stream<Path> made = Files.list(Lockstep.ROOT.resolve("dist"))) {
             Path newest = made.filter(file -> file.toString().endsWith(".deb"))
                     .findFirst()

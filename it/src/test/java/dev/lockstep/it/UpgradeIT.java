@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assumptions.assumeTrue;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.SoakOnly;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -16,7 +17,9 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Random;
+import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.condition.EnabledIf;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -24,6 +27,8 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// Upgrades a pair of each release, one node at a time, under a guest that must see no failure.
 @NeedsPeers
+@EnabledIf(value = "dev.lockstep.it.Lockstep#hasLastRelease", disabledReason = "run git fetch --unshallow")
+@Order(1)
 class UpgradeIT {
     private static final long SEED = Seeds.get();
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
@@ -76,9 +81,9 @@ class UpgradeIT {
         }
     }
 
-    @SoakOnly
     @ParameterizedTest
-    @ValueSource(strings = {"1e432fad", "6276c36c", PREVIOUS})
+    @ValueSource(strings = PREVIOUS)
+    @SoakSource({"1e432fad", "6276c36c"})
     void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
         Path released = released(release);
         createDisks();
@@ -109,7 +114,6 @@ class UpgradeIT {
     }
 
     /// The guest stays on node b, so its requests are forwarded whenever a is the primary.
-    @SoakOnly
     @ParameterizedTest
     @CsvSource({"a, sync", "b, sync", "a, checkpoint", "b, checkpoint"})
     void a_mixed_pair_forwards_requests_and_switches_over_in_both_directions(String releasedHost, String mode)
@@ -135,9 +139,9 @@ class UpgradeIT {
     }
 
     /// Each node must understand the lease and the grant that the other version stores in etcd.
-    @SoakOnly
     @ParameterizedTest
-    @ValueSource(strings = {"a", "b"})
+    @ValueSource(strings = "a")
+    @SoakSource("b")
     void a_mixed_pair_fails_over_through_its_arbiter(String releasedHost) throws Exception {
         createDisks();
         try (Etcd etcd = new Etcd(directory)) {
