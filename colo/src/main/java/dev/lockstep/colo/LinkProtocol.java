@@ -31,6 +31,7 @@ import java.util.BitSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -58,6 +59,7 @@ public final class LinkProtocol {
     private static final String PEER_STALE = "colo-peer-stale";
     private static final String LEAVE = "colo-leave";
     private static final String TAKE_OVER = "colo-take-over";
+    private static final String STAMP = "colo-stamp";
     private static final String SET_OWNER = "colo-set-owner";
     private static final String GROW = "colo-grow";
 
@@ -201,6 +203,10 @@ public final class LinkProtocol {
             @Argument("Whether the sender has left cleanly and waits to be joined.")
             boolean clean) {}
 
+    private record Stamp(
+            @Argument("The current session.") String session,
+            @Argument("The number to store.") long stamp) {}
+
     private record SetOwner(
             @Argument("The current session.") String session,
             @Argument("The number of the ownership.") long term,
@@ -275,6 +281,11 @@ public final class LinkProtocol {
                                 new Message.SetOwner(
                                         Nonce.parse(it.session()), new Ownership(it.term(), Nonce.parse(it.group()))))),
                 new Command<>(
+                        STAMP,
+                        "Between nodes: stores a number that shows how recent the disk is.",
+                        Stamp.class,
+                        it -> call(node, new Message.Stamp(Nonce.parse(it.session()), it.stamp()))),
+                new Command<>(
                         TICK,
                         "Between nodes: the heartbeat. Returns how full the buffers are, and whether the secondary can connect back.",
                         Tick.class,
@@ -334,6 +345,9 @@ public final class LinkProtocol {
                                 .put("clean", clean));
             case Message.SetOwner(Nonce session, Ownership owner) ->
                 new Call(SET_OWNER, LinkJson.encode(owner).put("session", session.toString()));
+            case Message.Stamp(Nonce session, long stamp) ->
+                new Call(STAMP, tick(session).put("stamp", stamp));
+            case Message.Stopping stopping -> MemberProtocol.encode(stopping);
             case Message.SweepMarks sweep -> MemberProtocol.encode(sweep);
             case Message.HandOver handOver -> MemberProtocol.encode(handOver);
             case Message.Name name -> MemberProtocol.encode(name);
@@ -385,6 +399,8 @@ public final class LinkProtocol {
                     Message.TakeOver _,
                     Message.SetOwner _,
                     Message.Grow _,
+                    Message.Stamp _,
+                    Message.Stopping _,
                     Message.SweepMarks _,
                     Message.HandOver _ -> new Message.Acknowledged();
         };
@@ -419,6 +435,7 @@ public final class LinkProtocol {
                     .put("heartbeat-timeout-ms", details.heartbeatTimeoutNanos() / MILLI)
                     .put("wants-role", details.wantsRole())
                     .put("up-to-date", details.upToDate());
+            details.stamp().ifPresent(stamp -> value.put("stamp", stamp));
             details.owner().ifPresent(owner -> value.set("owner", LinkJson.encode(owner)));
         });
         return withMarks(value, known.diverged());
@@ -452,7 +469,8 @@ public final class LinkProtocol {
                 LinkJson.ownership(known.get("owner")),
                 bool(known, "wants-role"),
                 // Release 6276c36c reports this only as a part of wants-role.
-                known.path("up-to-date").asBoolean(bool(known, "wants-role"))));
+                known.path("up-to-date").asBoolean(bool(known, "wants-role")),
+                known.has("stamp") ? OptionalLong.of(integer(known, "stamp")) : OptionalLong.empty()));
     }
 
     private static ObjectNode encode(Message.Join join) {

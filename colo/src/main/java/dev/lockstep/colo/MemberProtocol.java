@@ -26,6 +26,8 @@ final class MemberProtocol {
     private static final String HAND_OVER = "colo-hand-over";
     private static final String NAME = "colo-name-member";
 
+    private static final String STOPPING = "colo-member-stopping";
+
     private MemberProtocol() {}
 
     /// The argument of `colo-join` for a member.
@@ -39,9 +41,13 @@ final class MemberProtocol {
             long sweep,
 
             @Argument("Whether the receiver has every acknowledged write.")
-            boolean survivor) {
+            boolean survivor,
+
+            @Argument("Whether the receiver has restarted with every flushed write.") @Nullable
+            Boolean restarted) {
         Message.Admission parse() {
-            return new Message.Admission(Membership.parse(membership), member, sweep, survivor);
+            return new Message.Admission(
+                    Membership.parse(membership), member, sweep, survivor, Boolean.TRUE.equals(restarted));
         }
     }
 
@@ -55,6 +61,9 @@ final class MemberProtocol {
 
             @Argument("The members whose disks are equal to the sender's.")
             List<String> equal) {}
+
+    private record Stopping(
+            @Argument("The current session.") String session) {}
 
     private record Name(
             @Argument("The current session.") String session,
@@ -73,6 +82,11 @@ final class MemberProtocol {
                         HandOver.class,
                         it -> LinkProtocol.call(
                                 node, new Message.HandOver(Membership.parse(it.membership()), Set.copyOf(it.equal())))),
+                new Command<>(
+                        STOPPING,
+                        "Between members: has the primary clear the marks of idle regions before a member stops.",
+                        Stopping.class,
+                        it -> LinkProtocol.call(node, new Message.Stopping(Nonce.parse(it.session())))),
                 new Command<>(
                         NAME,
                         "Between nodes: names the secondary of a pair that gets a membership record.",
@@ -98,12 +112,18 @@ final class MemberProtocol {
                 NAME, Json.object().put("session", request.session().toString()).put("name", request.name()));
     }
 
+    static LinkProtocol.Call encode(Message.Stopping request) {
+        return new LinkProtocol.Call(STOPPING, LinkProtocol.tick(request.session()));
+    }
+
     static ObjectNode encode(Message.Admission admission) {
-        return Json.object()
+        ObjectNode json = Json.object()
                 .put("membership", admission.membership().format())
                 .put("member", admission.member())
                 .put("sweep", admission.sweep())
                 .put("survivor", admission.survivor());
+        // Release ab7866c3 rejects the argument.
+        return admission.restarted() ? json.put("restarted", true) : json;
     }
 
     static ObjectNode encode(Message.View view) {
@@ -111,7 +131,8 @@ final class MemberProtocol {
                 .put("name", view.enrolment().name())
                 .put("hears-primary", view.hearsPrimary())
                 .put("working", view.working())
-                .put("sweep", view.sweep());
+                .put("sweep", view.sweep())
+                .put("modified-ms", view.modifiedMillis());
         view.enrolment().membership().ifPresent(it -> json.put("membership", it.format()));
         return json;
     }
@@ -135,7 +156,8 @@ final class MemberProtocol {
                     new Enrolment(member(json, "name").asText(), membership),
                     bool(json, "hears-primary"),
                     bool(json, "working"),
-                    integer(json, "sweep")));
+                    integer(json, "sweep"),
+                    Math.max(0, json.path("modified-ms").asLong())));
         } catch (IllegalArgumentException e) {
             throw new QmpException("invalid membership record: " + e.getMessage());
         }

@@ -32,6 +32,7 @@ import java.util.BitSet;
 import java.util.Deque;
 import java.util.List;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterEach;
@@ -112,7 +113,10 @@ class LinkProtocolTest {
                                 2_000_000_000L,
                                 Optional.of(new Ownership(3, B)),
                                 true,
-                                true))));
+                                true,
+                                OptionalLong.of(12)))));
+        check(new Message.Stamp(A, 13), new Message.Acknowledged());
+        check(new Message.Stopping(A), new Message.Acknowledged());
         check(new Message.TakeOver(A, 4, true), new Message.Acknowledged());
         check(new Message.SetOwner(A, new Ownership(7, B)), new Message.Acknowledged());
         for (SyncMode sync : SyncMode.values()) {

@@ -10,10 +10,12 @@ import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.Locale;
 import java.util.Optional;
+import java.util.stream.Stream;
 
 /// The keys of one pair under `lockstep/PAIR/`, as one linearizable read returned them.
 ///
-/// @param grant the value of `granted`: generation, epoch and role of the last claim granted
+/// @param grant the value of `granted`: generation, epoch, role and node of the last claim granted. Earlier releases
+///     omit and ignore the node
 /// @param grantRevision the revision at which `granted` was last written; 0 if it is absent
 /// @param lease the lease of `alive`, which exists while a primary renews it; 0 if it is absent
 /// @param registered whether `registered` exists. It is never deleted, so its loss reveals lost keys
@@ -67,7 +69,8 @@ record PairKeys(
     /// Returns the Base64 value of `granted` for a grant.
     static String encode(Grant grant) {
         return Etcd.encode(grant.generation() + " " + grant.epoch() + " "
-                + grant.role().name().toLowerCase(Locale.ROOT));
+                + grant.role().name().toLowerCase(Locale.ROOT)
+                + grant.node().map(it -> " " + it).orElse(""));
     }
 
     private static JsonNode find(JsonNode response, String key) {
@@ -83,7 +86,10 @@ record PairKeys(
         String[] words = text.split(" ", -1);
         try {
             return new Grant(
-                    Nonce.parse(words[0]), Long.parseLong(words[1]), Role.valueOf(words[2].toUpperCase(Locale.ROOT)));
+                    Nonce.parse(words[0]),
+                    Long.parseLong(words[1]),
+                    Role.valueOf(words[2].toUpperCase(Locale.ROOT)),
+                    Stream.of(words).skip(3).findFirst().map(Nonce::parse));
         } catch (IllegalArgumentException | IndexOutOfBoundsException e) {
             throw new IOException(
                     "etcd key lockstep/%s/%s has the invalid value '%s'; delete it while the pair is in sync"

@@ -17,13 +17,15 @@ public sealed interface Action {
     /// @param disk the state file names the present disk only if this is [DiskIdentity#SAME]
     /// @param owner the volume's owner, which is stored with the record
     /// @param enrolment the node's name and membership record, which are stored with the record; empty in a pair
+    /// @param stamp see [Message.Stamp]
     record Store(
             long ticket,
             DurableRecord record,
             Optional<Nonce> lastSynced,
             DiskIdentity disk,
             Optional<Ownership> owner,
-            Optional<Enrolment> enrolment)
+            Optional<Enrolment> enrolment,
+            long stamp)
             implements Action {}
 
     /// Long, primary: flushes all disks, so that a later [Drain] has little to flush.
@@ -79,6 +81,9 @@ public sealed interface Action {
 
     /// Long: repeats the kind of request that the local disk failed, without changing its content.
     record TestDisk(long ticket) implements Action {}
+
+    /// Primary: asks for one [Event.Written].
+    record WatchWrites() implements Action {}
 
     /// Holds new requests of the guest.
     record ShutGuest() implements Action {}

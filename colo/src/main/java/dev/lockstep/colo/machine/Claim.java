@@ -8,8 +8,14 @@ import java.util.Optional;
 ///
 /// @param history what both nodes hold
 /// @param role the node's role in that history
+/// @param node the ID of the node
 /// @hidden
-public record Claim(Identity history, Role role, Terms terms) {
+public record Claim(Identity history, Role role, Terms terms, Optional<Nonce> node) {
+    /// Creates the claim of a release whose nodes have no IDs.
+    public Claim(Identity history, Role role, Terms terms) {
+        this(history, role, terms, Optional.empty());
+    }
+
     /// The conditions for granting a claim.
     public enum Terms {
         /// Unless the peer has been granted its claim, or a primary holds a lease. The peer is fenced first.
@@ -36,11 +42,13 @@ public record Claim(Identity history, Role role, Terms terms) {
     }
 
     /// What the arbiter stores of the last claim that it granted.
-    public record Grant(Nonce generation, long epoch, Role role) {}
+    ///
+    /// @param node empty if an earlier release has stored the grant
+    public record Grant(Nonce generation, long epoch, Role role, Optional<Nonce> node) {}
 
     /// Returns the grant that the arbiter stores together with a membership record. It prevents the claims of a pair.
     public static Grant closingGrant(Identity history) {
-        return new Grant(history.generation(), Long.MAX_VALUE, Role.PRIMARY);
+        return new Grant(history.generation(), Long.MAX_VALUE, Role.PRIMARY, Optional.empty());
     }
 
     /// Whether a first membership record may be stored for a history: neither node of the pair has been granted a
@@ -52,7 +60,7 @@ public record Claim(Identity history, Role role, Terms terms) {
 
     /// Returns what the arbiter stores if it grants this claim.
     public Grant grant() {
-        return new Grant(history.generation(), history.epoch(), role);
+        return new Grant(history.generation(), history.epoch(), role, node);
     }
 
     /// Returns what prevents this claim. A claim that was granted is granted again, because the reply may
@@ -70,17 +78,20 @@ public record Claim(Identity history, Role role, Terms terms) {
         return leased && terms.yieldsToLease() ? Optional.of(FailureSource.ARBITER) : Optional.empty();
     }
 
-    /// Within a generation, a primary's epoch passes that of its secondary's grant only if the secondary has accepted
-    /// a session or a checkpoint instead of using the grant. The reverse does not hold: a secondary can be ahead.
+    /// Within a generation, a primary's epoch passes that of its peer's grant only if the peer has accepted a session
+    /// or a checkpoint instead of using the grant. The reverse does not hold: a secondary can be ahead.
     private boolean isPreventedBy(Grant grant) {
-        return grant.epoch() >= history.epoch() || (isOfSameHistory(grant) && grant.role() == Role.PRIMARY);
+        return grant.epoch() >= history.epoch() || (isOfSameHistory(grant) && role == Role.SECONDARY);
     }
 
     private boolean isOfSameHistory(Grant grant) {
         return grant.generation().equals(history.generation());
     }
 
+    /// After a failed swap of the roles, both nodes can have the same role in one generation.
     private boolean isOurs(Grant grant) {
-        return isOfSameHistory(grant) && grant.role() == role;
+        return isOfSameHistory(grant)
+                && grant.role() == role
+                && (node.isEmpty() || grant.node().isEmpty() || node.equals(grant.node()));
     }
 }

@@ -69,9 +69,13 @@ public sealed interface Event {
     /// @param stored the record that it holds now
     record MembershipReplaced(long ticket, Optional<Membership> stored) implements Event {}
 
-    /// Primary with members: its write-intent bitmap has marks. The runtime repeats this at the interval of the
-    /// sweeps.
+    /// Member: its write-intent bitmap has marks. The runtime reports this before a stop, and on a primary at the
+    /// interval of the sweeps.
     record Marked() implements Event {}
+
+    /// Primary: a write or a flush of a client has completed, for the first time since the promotion or since the last
+    /// [Action.WatchWrites].
+    record Written() implements Event {}
 
     /// The peer sent a request, to be answered under the number `call`.
     record PeerRequest(long call, Message.Request request) implements Event {}

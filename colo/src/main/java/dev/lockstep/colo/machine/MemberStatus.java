@@ -18,6 +18,10 @@ public record MemberStatus(
         Optional<Nonce> session,
         Optional<Long> heardNanos,
         Optional<String> error) {
+    /// The error of a member that is not joined, because that would overwrite writes that only it has.
+    public static final String DIVERGED =
+            "split brain: it has writes that the primary lacks, as after a restore from a snapshot; to overwrite them, run `lockstep colo resync --force` on the primary, or to keep them, run `lockstep colo failover --force` on this member";
+
     /// How a member's disk relates to the primary's.
     public enum Condition {
         /// It is the primary's disk, or is equal to it and receives every write.

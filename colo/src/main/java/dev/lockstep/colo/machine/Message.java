@@ -1,6 +1,7 @@
 package dev.lockstep.colo.machine;
 
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.Set;
 
 /// The requests and replies between the two nodes.
@@ -66,19 +67,26 @@ public sealed interface Message {
     /// @param hearsPrimary whether the member is connected to a primary
     /// @param working whether its disk works
     /// @param sweep the number of its last sweep; -1 if it has no bitmap
-    record View(Enrolment enrolment, boolean hearsPrimary, boolean working, long sweep) {}
+    /// @param modifiedMillis when its disk was last written before its process started, by the clock of its host.
+    ///     It is 0 if unknown, and [#RUNNING] if the member has had every write since its last session
+    record View(Enrolment enrolment, boolean hearsPrimary, boolean working, long sweep, long modifiedMillis) {
+        /// Later than any time.
+        public static final long RUNNING = Long.MAX_VALUE;
+    }
 
     /// The part of [Known] that releases with modes add.
     ///
     /// @param wantsRole whether the secondary can serve the clients of a primary that has crashed, which should
     ///     therefore hand over to it
     /// @param upToDate whether the secondary's disk has every write that was acknowledged in its last session
+    /// @param stamp its last [Stamp], or 0 if it has none; empty if its release has no stamps
     record Details(
             ModeChoice mode,
             long heartbeatTimeoutNanos,
             Optional<Ownership> owner,
             boolean wantsRole,
-            boolean upToDate) {}
+            boolean upToDate,
+            OptionalLong stamp) {}
 
     /// Begins a session, answered by [Joined].
     ///
@@ -113,7 +121,9 @@ public sealed interface Message {
     /// @param member the receiver's name
     /// @param sweep the number of the primary's last sweep
     /// @param survivor whether the receiver has every acknowledged write, and so stays promotable during its resync
-    record Admission(Membership membership, String member, long sweep, boolean survivor) {}
+    /// @param restarted whether the receiver has restarted with every flushed write, and stays promotable until the
+    ///     primary continues without it
+    record Admission(Membership membership, String member, long sweep, boolean survivor, boolean restarted) {}
 
     /// The target is open for the session.
     ///
@@ -126,6 +136,13 @@ public sealed interface Message {
 
     /// Notifies a member that every earlier write is durable on all members. See `Sweep`.
     record SweepMarks(Nonce session, long sweep) implements Request {}
+
+    /// Has a secondary store a number that grows while the volume is written. A disk that was restored from a snapshot
+    /// has a lower one than its peers.
+    record Stamp(Nonce session, long stamp) implements Request {}
+
+    /// Notifies the primary that a member is about to stop. It replies when the marks of the idle regions are cleared.
+    record Stopping(Nonce session) implements Request {}
 
     /// Asks a member to become the primary. The sender has stopped serving under this record.
     ///

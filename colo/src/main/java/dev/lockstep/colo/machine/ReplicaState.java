@@ -58,6 +58,11 @@ public interface ReplicaState {
     /// Whether the disk of a primary's session is known to be equal to the primary's.
     boolean isInSync(Nonce session);
 
+    /// Whether a range that the primary's disk cannot read may be taken from the disk of a session.
+    default boolean mayRepairFrom(Nonce session) {
+        return isInSync(session);
+    }
+
     /// Returns what a volume with members waits for, as far as this node knows; empty if it can be written to.
     default Optional<String> holdReason() {
         return Optional.empty();

@@ -9,6 +9,9 @@ import java.util.Optional;
 ///     covers every write since then
 /// @param markedBytes the size of the regions that the bitmap marks
 /// @param owner the volume's owner when the record was stored
+/// @param stamp the last stamp, or 0 if there is none; see [Message.Stamp]
+/// @param modifiedMillis when the disk was last written, by the clock of its host; 0 if that is unknown
+/// @param id identifies the node for the life of its state file
 /// @hidden
 public record StoredState(
         Optional<DurableRecord> record,
@@ -16,15 +19,18 @@ public record StoredState(
         Optional<Nonce> lastSynced,
         long markedBytes,
         Optional<Ownership> owner,
-        Optional<Enrolment> enrolment) {
-    /// Creates the state of a pair's node.
+        Optional<Enrolment> enrolment,
+        long stamp,
+        long modifiedMillis,
+        Optional<Nonce> id) {
+    /// Creates the state of a pair's node as an earlier release has stored it.
     public StoredState(
             Optional<DurableRecord> record,
             DiskIdentity disk,
             Optional<Nonce> lastSynced,
             long markedBytes,
             Optional<Ownership> owner) {
-        this(record, disk, lastSynced, markedBytes, owner, Optional.empty());
+        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, Optional.empty());
     }
 
     /// Creates the state of a volume that has no owner.

@@ -31,6 +31,9 @@ public final class Timing {
     /// The interval between two sweeps of the members' write-intent bitmaps.
     public static final long SWEEP_NANOS = 10_000 * MILLI;
 
+    /// The shortest interval between two rounds of stamps.
+    public static final long STAMP_NANOS = 5_000 * MILLI;
+
     private Timing() {}
 
     /// Returns the interval between the heartbeats of two hosts, of which five fit into the time-out.

@@ -122,7 +122,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
                 path.outOfSync().lastSyncedGeneration(),
                 path.outOfSync().markedBytes(),
                 stateFile.owner(),
-                stateFile.enrolment());
+                stateFile.enrolment(),
+                stateFile.stamp(),
+                stateFile.modifiedMillis(),
+                Optional.of(stateFile.nodeId()));
         StartDecision decision = StartDecision.decide(stored, options.role, options.force);
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);
@@ -354,7 +357,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
             path.outOfSync().clear();
         }
-        stateFile.store(store.record(), store.disk(), store.owner(), store.enrolment());
+        stateFile.store(store.record(), store.disk(), store.owner(), store.enrolment(), store.stamp());
     }
 
     @Override

@@ -10,6 +10,7 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.CopyStatus;
+import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.MemberStatus;
@@ -477,6 +478,9 @@ public final class ReplicaNode implements Side {
                     "{}: waiting up to {} s for the primary to stop too, which avoids a resync",
                     options.name,
                     STOP_TIMEOUT.toSeconds());
+        }
+        if (executor.path().outOfSync().markedBytes() > 0) {
+            actor.post(new Event.Marked());
         }
         Optional<String> refusal = actor.ask(new Order.Quit(System.nanoTime() + STOP_TIMEOUT.toNanos()));
         if (refusal.isPresent()) {

@@ -18,6 +18,9 @@ final class AttachedPeer {
     /// Whether the peer is in sync, apart from requests in flight.
     volatile boolean inSync;
 
+    /// Whether a range that the local disk cannot read may be taken from this peer during its resync.
+    volatile boolean repairSource;
+
     /// Whether every write that the peer has missed is left to its resync. Only then does a flush on both nodes
     /// show that the peer has the other writes.
     volatile boolean hasRecentWrites;

@@ -10,7 +10,7 @@ import java.util.List;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// Reads the primary's disk. On a volume with members, a range that the disk cannot read is taken from an in-sync
+/// Reads the primary's disk. On a volume with members, a range that the disk cannot read is taken from another
 /// member and rewritten. The disk counts as failed only if no member answers or the rewrite fails. Thread-safe.
 final class LocalCopy {
     /// A rewrite covers whole units of this size, because a disk would have to read the rest of a damaged one.
@@ -21,14 +21,14 @@ final class LocalCopy {
 
     private final Gate unreported;
     private final OutOfSyncTracker outOfSync;
-    private final Supplier<List<AttachedPeer>> peersInSync;
+    private final Supplier<List<AttachedPeer>> sources;
     private final PairListener listener;
 
-    LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> peersInSync, PairListener listener) {
+    LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> sources, PairListener listener) {
         this.gate = disk.gate();
         this.unreported = disk.unreported();
         this.outOfSync = disk.outOfSync();
-        this.peersInSync = peersInSync;
+        this.sources = sources;
         this.listener = listener;
     }
 
@@ -90,7 +90,7 @@ final class LocalCopy {
     }
 
     private boolean readFromPeer(long offset, ByteBuffer target) {
-        for (AttachedPeer peer : peersInSync.get()) {
+        for (AttachedPeer peer : sources.get()) {
             try {
                 peer.gate.read(offset, target.duplicate());
                 return true;

@@ -55,6 +55,8 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final InlineWaits waits = new InlineWaits();
     private final AckPolicy ackPolicy = new AckPolicy();
 
+    final WriteWatch writeWatch = new WriteWatch();
+
     /// Slows the guest before a switchover.
     final WriteThrottle writeThrottle = new WriteThrottle();
 
@@ -67,7 +69,12 @@ public final class PairDevice implements BlockDevice, Abortable {
         this.listener = listener;
         this.outOfSync = disk.outOfSync();
         this.inFlight = outOfSync.ranges;
-        this.localCopy = new LocalCopy(disk, this::peersInSync, listener);
+        this.localCopy = new LocalCopy(
+                disk,
+                () -> peers().stream()
+                        .filter(peer -> peer.inSync || peer.repairSource)
+                        .toList(),
+                listener);
         this.fullDisks = new FullDisks(disk, ackPolicy, listener);
     }
 
@@ -159,6 +166,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (!now.peers().isEmpty()) {
             if (writeInline(now, offset, source) && ackPolicy.policy().equals(now)) {
                 source.position(source.limit());
+                writeWatch.completed();
                 return true;
             }
             waits.handsOver();
@@ -457,5 +465,6 @@ public final class PairDevice implements BlockDevice, Abortable {
             throw failure;
         }
         ackPolicy.awaitAcknowledgement(request, listener);
+        writeWatch.completed();
     }
 }

@@ -85,6 +85,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         this.post = post;
         this.reports = reports;
         pair = new PairDevice(disk, new Failures());
+        watchWrites();
         sessions = new PeerSessions(pair, nodes, peers, settings, post);
         verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), sessions::openChecksums, reports);
         clearing = new Periodic("colo-clear-marks", clearPause(settings), () -> {
@@ -166,6 +167,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         for (AttachedPeer peer : pair.peers()) {
             sessions.rename(peer, node.sessions().getOrDefault(peer.session, peer.member));
             pair.setInSync(peer, node.isInSync(peer.session));
+            peer.repairSource = node.mayRepairFrom(peer.session);
         }
     }
 
@@ -182,6 +184,7 @@ public final class PrimaryExecutor implements AutoCloseable {
                 inBackground(ticket, () -> attach(ticket, member, session));
             }
             case Action.CopyBack(long ticket) -> inBackground(ticket, () -> copyBack(ticket));
+            case Action.WatchWrites() -> watchWrites();
             case Action.ShutGuest() -> shutGuest();
             case Action.OpenGuest() -> openGuest();
             case Action.FailRemote(Optional<Nonce> session, String reason) -> sessions.end(session, reason);
@@ -329,6 +332,10 @@ public final class PrimaryExecutor implements AutoCloseable {
         } catch (BlockException | NoSuchElementException e) {
             post.accept(new Event.Failed(ticket, FailureSource.REMOTE, reason(e)));
         }
+    }
+
+    private void watchWrites() {
+        pair.writeWatch.arm(() -> post.accept(new Event.Written()));
     }
 
     private void shutGuest() {

@@ -225,4 +225,13 @@ public final class DiskMarks {
         long minor = (device & 0xff) | (device >> 12 & 0xffffff00L);
         return major + ":" + minor;
     }
+
+    /// Returns when one of the regular files was last modified before the marks were read; 0 if there is none.
+    long modifiedMillis() {
+        return disks.stream()
+                .flatMap(disk -> Stream.ofNullable(disk.modified()))
+                .mapToLong(FileTime::toMillis)
+                .max()
+                .orElse(0);
+    }
 }

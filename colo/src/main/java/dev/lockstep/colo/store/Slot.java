@@ -30,24 +30,31 @@ import java.util.zip.CRC32C;
 ///     owner 65536 0123456789abcdef0123456789abcdef
 ///     member a
 ///     membership 1 7 a in-sync=a,b ...
+///     stamp 42
+///     node 0123456789abcdef0123456789abcdef
 ///     crc32c 89abcdef
 ///
-/// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has
-/// written through the volume, and older releases ignore it. `member` and `membership` are absent in a pair.
-/// The checksum covers every byte
-/// before its own line. In its file empty lines follow, up to [#BYTES_MAX], so that a slot never
-/// changes its size.
-record Slot(long sequence, DurableRecord record, Optional<Ownership> owner, Optional<Enrolment> enrolment) {
+/// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
+/// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
+/// and ignore `stamp` and `node`. The checksum covers every byte before its own line. In its file empty lines follow,
+/// up to [#BYTES_MAX], so that a slot never changes its size.
+record Slot(
+        long sequence,
+        DurableRecord record,
+        Optional<Ownership> owner,
+        Optional<Enrolment> enrolment,
+        long stamp,
+        Optional<Nonce> node) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
 
-    /// 64 ancestors of 33 characters are 2112, a membership record is up to 1400, and the other lines stay below 500.
+    /// 64 ancestors of 33 characters are 2112, a membership record is up to 1400, and the other lines stay below 580.
     static final int BYTES_MAX = 4096;
 
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
-        return new Slot(sequence, record.opened(), owner, enrolment);
+        return new Slot(sequence, record.opened(), owner, enrolment, stamp, node);
     }
 
     byte[] encode() {
@@ -70,6 +77,10 @@ record Slot(long sequence, DurableRecord record, Optional<Ownership> owner, Opti
             line(text, "member", it.name());
             it.membership().ifPresent(membership -> line(text, "membership", membership.format()));
         });
+        if (stamp != 0) {
+            line(text, "stamp", stamp);
+        }
+        node.ifPresent(it -> line(text, "node", it));
         String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
     }
@@ -135,7 +146,9 @@ record Slot(long sequence, DurableRecord record, Optional<Ownership> owner, Opti
                 Optional.ofNullable(fields.get("member"))
                         .map(name -> new Enrolment(
                                 name,
-                                Optional.ofNullable(fields.get("membership")).map(Membership::parse))));
+                                Optional.ofNullable(fields.get("membership")).map(Membership::parse))),
+                Long.parseLong(fields.getOrDefault("stamp", "0")),
+                Optional.ofNullable(fields.get("node")).map(Nonce::parse));
     }
 
     private static Ownership parseOwner(String text) {

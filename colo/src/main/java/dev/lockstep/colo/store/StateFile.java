@@ -7,6 +7,7 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Enrolment;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -23,6 +24,7 @@ import java.nio.file.StandardOpenOption;
 import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
+import java.util.UUID;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -67,6 +69,9 @@ public final class StateFile implements AutoCloseable {
     private Optional<DurableRecord> record;
     private Optional<Ownership> owner;
     private Optional<Enrolment> enrolment;
+    private long stamp;
+    private final Nonce nodeId;
+    private long modifiedMillis;
     private @Nullable IOException broken;
 
     /// Whether the record describes the present disks, so that [#close] notes their modification times.
@@ -94,6 +99,10 @@ public final class StateFile implements AutoCloseable {
         this.record = newest.map(Slot::record);
         this.owner = newest.flatMap(Slot::owner);
         this.enrolment = newest.flatMap(Slot::enrolment);
+        this.stamp = newest.map(Slot::stamp).orElse(0L);
+        UUID drawn = UUID.randomUUID();
+        this.nodeId = newest.flatMap(Slot::node)
+                .orElse(new Nonce(drawn.getMostSignificantBits(), drawn.getLeastSignificantBits()));
     }
 
     /// Locks and reads a state file for disks that are not open. Their sizes are taken as unchanged.
@@ -141,6 +150,7 @@ public final class StateFile implements AutoCloseable {
                 newest = newest.map(Slot::opened);
             }
             StateFile file = new StateFile(path, marks, sizes, lock, identity, newest);
+            file.modifiedMillis = marks.modifiedMillis();
             if (newest.isEmpty()) {
                 file.prepare();
             } else if (identity != DiskIdentity.CHANGED) {
@@ -180,6 +190,21 @@ public final class StateFile implements AutoCloseable {
         return enrolment;
     }
 
+    /// Returns the stamp that was last read or stored; 0 if there is none.
+    public long stamp() {
+        return stamp;
+    }
+
+    /// Returns when a disk was last written before it was opened; 0 if that is unknown.
+    public long modifiedMillis() {
+        return modifiedMillis;
+    }
+
+    /// Returns the ID of the node, which is drawn once and stored with every record.
+    public Nonce nodeId() {
+        return nodeId;
+    }
+
     /// Returns whether the record that was found describes the present disks; `SAME` if there was none.
     public DiskIdentity diskIdentity() {
         return identity;
@@ -200,12 +225,16 @@ public final class StateFile implements AutoCloseable {
 
     /// Makes a record durable together with the volume's owner.
     public void store(DurableRecord next, DiskIdentity disk, Optional<Ownership> nextOwner) throws IOException {
-        store(next, disk, nextOwner, enrolment);
+        store(next, disk, nextOwner, enrolment, stamp);
     }
 
-    /// Makes a record durable together with the volume's owner and members.
+    /// Makes a record durable together with the volume's owner, its members and the stamp.
     public void store(
-            DurableRecord next, DiskIdentity disk, Optional<Ownership> nextOwner, Optional<Enrolment> nextEnrolment)
+            DurableRecord next,
+            DiskIdentity disk,
+            Optional<Ownership> nextOwner,
+            Optional<Enrolment> nextEnrolment,
+            long nextStamp)
             throws IOException {
         if (broken != null) {
             throw new IOException(
@@ -223,12 +252,16 @@ public final class StateFile implements AutoCloseable {
             // The first record goes into every slot, so that no later one takes more space.
             do {
                 Path slot = slot(path, (int) (sequence % SLOTS));
-                write(slot, new Slot(sequence + 1, next, nextOwner, nextEnrolment).padded());
+                write(
+                        slot,
+                        new Slot(sequence + 1, next, nextOwner, nextEnrolment, nextStamp, Optional.of(nodeId))
+                                .padded());
                 sequence++;
             } while (sequence < SLOTS);
             record = Optional.of(next);
             owner = nextOwner;
             enrolment = nextEnrolment;
+            stamp = nextStamp;
         } catch (IOException e) {
             broken = e;
             throw new IOException("state file %s cannot be written: %s".formatted(path, FileErrors.reason(e)), e);

@@ -66,9 +66,9 @@ record FaultInjector(World<?> world) {
         Action first = host.pending.getFirst();
         Event.FailureSource source = Event.FailureSource.LOCAL;
         long ticket = switch (first) {
-            case Action.Store(long own, var _, var _, var _, var _, var _) -> {
+            case Action.Store it -> {
                 source = Event.FailureSource.STATE_FILE;
-                yield own;
+                yield it.ticket();
             }
             case Action.Flush(long own) -> own;
             case Action.FlushMembers it -> it.ticket();

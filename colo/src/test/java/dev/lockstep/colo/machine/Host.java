@@ -27,6 +27,8 @@ abstract class Host {
     Optional<DurableRecord> stored = Optional.empty();
     Optional<Ownership> storedOwner = Optional.empty();
 
+    long storedStamp;
+
     /// The baseline of the write-intent bitmap.
     Optional<Nonce> lastSynced = Optional.empty();
 
@@ -40,6 +42,9 @@ abstract class Host {
     NodeState node;
 
     boolean guestOpen;
+
+    /// Whether the machine has asked for an [Event.Written].
+    boolean watchesWrites;
 
     /// Whether the process is suspended. Its connections stay open.
     boolean paused;
@@ -79,6 +84,33 @@ abstract class Host {
     /// Returns the state after a step, with the fields that the runtime does not see.
     static NodeState state(Step step) {
         return (NodeState) step.node();
+    }
+
+    /// Returns what a starting node finds.
+    StoredState storedState(
+            Optional<DurableRecord> record,
+            DiskIdentity disk,
+            long markedBytes,
+            Optional<Enrolment> enrolment,
+            long modifiedMillis) {
+        return new StoredState(
+                record,
+                disk,
+                lastSynced,
+                markedBytes,
+                storedOwner,
+                enrolment,
+                storedStamp,
+                modifiedMillis,
+                Optional.of(new Nonce(1, name.charAt(0))));
+    }
+
+    /// Reports that the primary has acknowledged a request, if the machine has asked for that.
+    void reportWritten(World<?> world) {
+        if (watchesWrites) {
+            watchesWrites = false;
+            world.post(this, new Event.Written());
+        }
     }
 
     boolean isUp() {

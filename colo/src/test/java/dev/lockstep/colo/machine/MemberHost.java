@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine;
 
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.BitSet;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -20,6 +21,24 @@ final class MemberHost extends Host {
 
     /// The size of the disk, which does not change the number of simulated blocks.
     long size;
+
+    long modifiedMillis;
+
+    /// Whether the image is shorter than the volume. Every request to it fails.
+    boolean truncated;
+
+    /// The blocks that cannot be read until they are written.
+    final BitSet badSectors = new BitSet();
+
+    /// Whether the member was complete, and has since been neither removed from the in-sync set nor damaged. It does
+    /// not depend on what the node stores during a resync.
+    boolean good;
+
+    /// The stamp that the node had when it last accepted a session.
+    long stampAtJoin;
+
+    /// Whether the disk was a complete copy then.
+    boolean wasComplete;
 
     // Volatile state of the process.
     final List<SimulatedSession> sessions = new ArrayList<>();
@@ -77,7 +96,7 @@ final class MemberHost extends Host {
 
     /// Whether the machine passes the requests of clients to the data path.
     boolean admitsRequests() {
-        return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED;
+        return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED && !truncated;
     }
 
     /// Whether a write can reach the disks now. One that has passed the hold may take any time to get there.
@@ -86,6 +105,24 @@ final class MemberHost extends Host {
             unheldTerm = term;
         }
         return admitsRequests() && unheldTerm == term;
+    }
+
+    /// Writes a block for a client or a resync.
+    void write(int block, int value) {
+        put(block, value);
+        badSectors.clear(block);
+        modifiedMillis = world.nanos() / World.MILLI;
+    }
+
+    /// Cuts off the end of the image, which then reads as zeroes if it is grown again.
+    void truncate() {
+        world.trace(() -> "the image of %s is truncated".formatted(name));
+        for (int block = world.random.nextInt(BLOCKS); block < BLOCKS; block++) {
+            write(block, 0);
+            synced[block] = 0;
+        }
+        truncated = true;
+        good = false;
     }
 
     /// Marks a block in the write-intent bitmap.
@@ -146,9 +183,13 @@ final class MemberHost extends Host {
         flush();
         drive.become(SimulatedDrive.Condition.WORKING);
         diskReplaced = !withStateFile;
+        truncated = false;
+        good = false;
+        badSectors.clear();
         if (withStateFile) {
             stored = Optional.empty();
             storedOwner = Optional.empty();
+            storedStamp = 0;
             enrolment = Optional.empty();
             lastSynced = Optional.empty();
         }
@@ -161,7 +202,19 @@ final class MemberHost extends Host {
         Optional<DurableRecord> record = stored;
         Optional<Enrolment> enrolled = enrolment;
         Optional<Nonce> baseline = lastSynced;
+        Optional<Ownership> owner = storedOwner;
+        long stamp = storedStamp;
+        long modified = modifiedMillis;
+        boolean damaged = diskReplaced || truncated;
         return () -> {
+            world.trace(() -> name + " is restored from a snapshot");
+            Arrays.fill(unwritten, false);
+            storedOwner = owner;
+            storedStamp = stamp;
+            modifiedMillis = modified;
+            diskReplaced = damaged;
+            truncated = false;
+            good = false;
             System.arraycopy(blocks, 0, disk, 0, BLOCKS);
             System.arraycopy(marks, 0, marked, 0, BLOCKS);
             flush();
@@ -174,6 +227,7 @@ final class MemberHost extends Host {
     /// Whether the disk is a complete copy of the volume, as of some time.
     boolean hasCopy() {
         return !diskReplaced
+                && !truncated
                 && stored.filter(it -> it.standing() != Standing.INCONSISTENT).isPresent();
     }
 }

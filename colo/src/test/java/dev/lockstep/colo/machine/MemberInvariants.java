@@ -5,6 +5,7 @@ import static dev.lockstep.colo.machine.Invariants.require;
 import dev.lockstep.colo.machine.MemberWorkload.Outcome;
 import dev.lockstep.colo.machine.MemberWorkload.Request;
 import dev.lockstep.colo.machine.core.NodeState;
+import dev.lockstep.colo.machine.core.Stamps;
 import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.HashMap;
@@ -23,12 +24,19 @@ final class MemberInvariants {
     static final String MINIMUM = "nothing is acknowledged below the minimum";
     static final String KEEPS_FLUSHED = "a flushed write is not lost";
 
+    static final String NO_OVERWRITE = "no member overwrites a flushed write that only it has";
+    static final String ONE_OWNER = "a former owner does not get the volume back";
+    static final String SERVES = "the volume serves while enough good copies run";
+
     /// A write that a client has seen acknowledged.
     private static final class AcknowledgedWrite {
         final Request request;
         final Identity identity;
         final long acknowledged;
         boolean flushed;
+
+        /// The highest stamp of any member when the write was flushed.
+        long stamp;
 
         AcknowledgedWrite(Request request, Identity identity, long acknowledged) {
             this.request = request;
@@ -39,6 +47,13 @@ final class MemberInvariants {
 
     /// Whether an operator has accepted the loss of any write.
     boolean forced;
+
+    /// Whether a host or the arbiter was restored from a snapshot. The volume may then serve older data or have two
+    /// primaries, but overwrites nothing.
+    boolean restored;
+
+    /// Whether the stamps of every flushed write were stored before the restore.
+    boolean stampsAreStored;
 
     /// Whether an operator has allowed writes below the minimum.
     boolean minimumOverridden;
@@ -78,7 +93,11 @@ final class MemberInvariants {
                 requireLastToServe(primary, Long.MAX_VALUE);
             }
             for (SimulatedSession session : primary.sessions) {
-                if (session.isOpen() && session.isAdmitted() && differs(session)) {
+                if (session.isOpen()
+                        && session.isAdmitted()
+                        && !primary.truncated
+                        && !session.member.truncated
+                        && differs(session)) {
                     NodeState member = session.member.up();
                     require(
                             member.lostUnflushedWrites || !(primary.up().isInSync(session.id) || member.inSync()),
@@ -104,7 +123,11 @@ final class MemberInvariants {
 
     /// Whether a disk holds a write, or a later one that replaced it.
     private boolean holds(MemberHost host, Request write) {
-        int value = host.disk[write.block];
+        return includes(host.disk[write.block], write);
+    }
+
+    private boolean includes(int content, Request write) {
+        int value = content;
         while (value > write.value) {
             value = predecessors.getOrDefault(value, 0);
         }
@@ -121,6 +144,46 @@ final class MemberInvariants {
                             .filter(it -> !it.inSync().contains(name))
                             .isPresent()) {
                 require(session.uncopied == null || !host.up().isInSync(session.id), ADDED_IS_COMPLETE);
+            }
+        }
+    }
+
+    /// Called when a member has stored a record.
+    void stored(MemberHost host, DurableRecord record) {
+        boolean inSet = world.arbiter
+                .newest()
+                .filter(it -> it.inSync().contains(host.name))
+                .isPresent();
+        host.good = record.standing() == Standing.INCONSISTENT ? host.good && inSet : host.hasCopy();
+    }
+
+    /// Called when a host or the arbiter has been restored. A write whose stamps were not stored by then is not
+    /// protected.
+    void restores() {
+        restored = true;
+        for (AcknowledgedWrite write : writes) {
+            for (MemberHost holder : world.hosts) {
+                write.flushed &= !holds(holder, write.request)
+                        || !holder.hasCopy()
+                        || world.hosts.stream()
+                                .filter(it -> it.hasCopy() && !holds(it, write.request))
+                                .allMatch(it -> Stamps.isBehind(it.storedStamp, holder.storedStamp));
+            }
+        }
+    }
+
+    /// Called before a resync overwrites a block.
+    void resyncs(MemberHost member, int block, int value) {
+        for (AcknowledgedWrite write : writes) {
+            if (write.flushed
+                    && write.request.block == block
+                    && holds(member, write.request)
+                    && !includes(value, write.request)
+                    && member.wasComplete
+                    && !(restored && !stampsAreStored && member.stampAtJoin <= write.stamp + 1)) {
+                require(
+                        forced || world.hosts.stream().anyMatch(it -> !it.equals(member) && holds(it, write.request)),
+                        NO_OVERWRITE);
             }
         }
     }
@@ -147,11 +210,20 @@ final class MemberInvariants {
         world.arbiter
                 .newest()
                 .filter(record ->
-                        record.primary().equals(host.name) && host.up().hasMembers())
+                        record.primary().equals(host.name) && host.up().hasMembers() && !restored)
                 .ifPresent(record -> require(copies.containsAll(record.inSync()), SET_HAS_WRITES));
         host.up().membership().ifPresent(it -> require(minimumOverridden || copies.size() >= it.minimum(), MINIMUM));
         if (request.block == MemberWorkload.FLUSH) {
-            writes.forEach(it -> it.flushed |= it.acknowledged < request.issued && holds(host, it.request));
+            long stamp = world.hosts.stream()
+                    .mapToLong(it -> it.isUp() ? it.up().stamp : it.storedStamp)
+                    .max()
+                    .orElseThrow();
+            for (AcknowledgedWrite write : writes) {
+                if (!write.flushed && write.acknowledged < request.issued && holds(host, write.request)) {
+                    write.flushed = true;
+                    write.stamp = stamp;
+                }
+            }
         } else {
             writes.add(
                     new AcknowledgedWrite(request, host.up().durableIdentity().orElseThrow(), world.id()));
@@ -161,7 +233,7 @@ final class MemberInvariants {
 
     private void serves(MemberHost host, long issued) {
         requireLastToServe(host, issued);
-        if (host.term == terms) {
+        if (host.term == terms && !restored && !host.truncated) {
             requireWrites(host);
         }
     }
@@ -169,7 +241,7 @@ final class MemberInvariants {
     /// Checks a primary that can complete a request. It may complete one that it received before its successor served.
     private void requireLastToServe(MemberHost host, long issued) {
         for (int term = host.term + 1; term <= terms; term++) {
-            require(issued <= firstServed.getOrDefault(term, Long.MAX_VALUE), ONE_SERVES);
+            require(restored || issued <= firstServed.getOrDefault(term, Long.MAX_VALUE), ONE_SERVES);
         }
         firstServed.computeIfAbsent(host.term, _ -> world.id());
     }
@@ -195,8 +267,7 @@ final class MemberInvariants {
     void roleChanged(MemberHost host, Action.RoleChanged change) {
         if (change.role() == Role.PRIMARY) {
             host.term = ++terms;
-            if (WriteLoss.of(host.up().durableIdentity().orElseThrow().generation()) != WriteLoss.NONE) {
-                // A secondary confirms an owner before it has stored it.
+            if (forced || restored) {
                 owners.clear();
             }
             world.reach(
@@ -230,8 +301,9 @@ final class MemberInvariants {
                     require(
                             owners.isEmpty()
                                     || owners.getLast().equals(owner)
-                                    || owners.getLast().term() < owner.term(),
-                            "a former owner does not get the volume back");
+                                    || owners.getLast().term() < owner.term()
+                                    || restored,
+                            ONE_OWNER);
                     owners.add(owner);
                 }
             }

@@ -78,6 +78,56 @@ enum MemberMutant implements Mutation {
                     : event;
         }
     },
+    TRUSTS_A_SHORTENED_IMAGE_AT_THE_START(MemberInvariants.KEEPS_FLUSHED, MemberInvariants.NO_OVERWRITE) {
+        @Override
+        public boolean noticesTruncation() {
+            return false;
+        }
+    },
+    TREATS_A_SHORTENED_IMAGE_AS_A_PASSING_ERROR(MemberInvariants.KEEPS_FLUSHED, MemberInvariants.NO_OVERWRITE) {
+        @Override
+        public Event before(NodeState node, Event event) {
+            return event instanceof Event.DiskDamaged(String reason)
+                    ? new Event.DiskFailed(reason, /* flush= */ false)
+                    : event;
+        }
+    },
+    STORES_NO_STAMPS(MemberInvariants.NO_OVERWRITE) {
+        @Override
+        public Step after(NodeState before, Step step) {
+            return Mutant.mapStores(
+                    step,
+                    it -> new Action.Store(
+                            it.ticket(), it.record(), it.lastSynced(), it.disk(), it.owner(), it.enrolment(), 0));
+        }
+    },
+    CONFIRMS_AN_OWNER_THAT_IT_HAS_NOT_STORED(MemberInvariants.ONE_OWNER) {
+        @Override
+        public Step after(NodeState before, Step step) {
+            return step.node().role() == Role.PRIMARY
+                    ? step
+                    : Mutant.mapStores(
+                            step,
+                            it -> new Action.Store(
+                                    it.ticket(),
+                                    it.record(),
+                                    it.lastSynced(),
+                                    it.disk(),
+                                    before.storedOwner,
+                                    it.enrolment(),
+                                    it.stamp()));
+        }
+    },
+    MAKES_A_RESTARTED_MEMBER_INCONSISTENT(MemberInvariants.SERVES) {
+        @Override
+        public Step after(NodeState before, Step step) {
+            boolean accepts = before.role() == Role.SECONDARY
+                    && before.restarted
+                    && before.epoch() < step.node().epoch()
+                    && !before.isConnected();
+            return !accepts ? step : Mutant.withStoredRecord(step, it -> it.as(Standing.INCONSISTENT));
+        }
+    },
     CLEARS_EVERY_MARK_AT_A_SWEEP(MemberInvariants.EQUAL) {
         @Override
         public boolean clearsEveryMark() {

@@ -24,13 +24,14 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
         if (!world.faultFree && world.chance(5)) {
             host.lastSynced = Optional.empty();
         }
-        StoredState stored = new StoredState(
+        host.diskReplaced |= host.truncated && world.mutation.noticesTruncation();
+        host.truncated = false;
+        StoredState stored = host.storedState(
                 host.stored.map(it -> it.found(false, false)),
                 host.diskReplaced ? DiskIdentity.CHANGED : DiskIdentity.SAME,
-                host.lastSynced,
                 0,
-                host.storedOwner,
-                host.enrolment);
+                host.enrolment,
+                host.modifiedMillis);
         Step step = Machine.start(
                 StartDecision.decide(stored, Optional.empty(), false),
                 world.mutation.settings(TestSettings.member(host.configuration, world.heartbeatTimeoutNanos)),
@@ -84,6 +85,8 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                 host.pending.add(action);
             }
             case Action.Fence it -> {
+                host.stampAtJoin = before.stamp;
+                host.wasComplete = host.hasCopy();
                 host.target = world.mutation.fences() ? null : host.target;
                 host.pending.add(it);
             }
@@ -110,6 +113,7 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
             case Action.Changed _,
                     Action.Warn _,
                     Action.Ready _,
+                    Action.WatchWrites _,
                     Action.DisconnectClients _,
                     Action.StopSaving _,
                     Action.DropBuffers _,
@@ -159,7 +163,11 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                 host.size = Math.max(host.size, grow.bytes());
                 step(host, new Event.Done(grow.ticket()));
             }
-            case Action.TestDisk(long ticket) -> testDisk(host, ticket);
+            case Action.TestDisk(long ticket) -> {
+                // A secondary restores the size of its image, unless the machine has yet to store the damage.
+                host.truncated &= host.up().damaged;
+                testDisk(host, ticket);
+            }
             case Action.SweepMarks(long ticket) -> {
                 host.sweepMarks();
                 step(host, new Event.Done(ticket));
@@ -234,6 +242,7 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
         if (beginStore(host, store)) {
             host.stored = Optional.of(store.record());
             host.enrolment = store.enrolment();
+            world.invariants.stored(host, store.record());
             step(host, new Event.Stored(store.ticket(), store.record()));
         }
     }

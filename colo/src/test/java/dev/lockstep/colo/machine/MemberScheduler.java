@@ -2,8 +2,11 @@ package dev.lockstep.colo.machine;
 
 import dev.lockstep.colo.machine.SimulatedDrive.Condition;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.function.Supplier;
 
 /// Chooses the moves of a history with members: requests, commands, faults, deliveries and clock ticks.
 ///
@@ -21,6 +24,10 @@ final class MemberScheduler {
         DISK_ERROR,
         DRIVE,
         DISK_REPLACEMENT,
+        TRUNCATION,
+        BAD_SECTOR,
+        HOST_RESTORE,
+        ARBITER_RESTORE,
         FAILED_ACTION,
         MEMBERSHIP,
         MINIMUM,
@@ -36,6 +43,9 @@ final class MemberScheduler {
     private final FaultInjector faults;
     private final List<Disturbance> disturbances = new ArrayList<>();
 
+    /// What restores each host, and the arbiter under the name "", from its snapshot.
+    private final Map<String, Runnable> snapshots = new HashMap<>();
+
     /// The disturbances in 1000 moves.
     private final int intensity;
 
@@ -46,7 +56,11 @@ final class MemberScheduler {
         this.world = world;
         faults = new FaultInjector(world);
         for (Disturbance disturbance : Disturbance.values()) {
-            if (disturbance == Disturbance.CRASH || world.chance(40)) {
+            if (disturbance == Disturbance.CRASH
+                    || world.chance(
+                            disturbance == Disturbance.HOST_RESTORE || disturbance == Disturbance.ARBITER_RESTORE
+                                    ? 15
+                                    : 40)) {
                 disturbances.add(disturbance);
             }
         }
@@ -171,8 +185,7 @@ final class MemberScheduler {
                 world.trace(() -> "the arbiter is unreachable from " + world.arbiter.unreachableFrom);
             }
             case SWITCHOVER -> world.command(anyPrimary(), new Order.Switchover(anyNameOrNone()));
-            case STOP ->
-                world.command(host, new Order.Quit(world.nanos() + world.random.nextLong(5_000 * World.MILLI)));
+            case STOP -> world.stop(host, world.random.nextLong(5_000));
             case RESIZE -> {
                 MemberHost primary = anyPrimary();
                 world.command(primary, new Order.Resize("", primary.size + 1, world.chance(70)));
@@ -216,6 +229,23 @@ final class MemberScheduler {
             }
             case DRIVE -> faults.breakDrive(host);
             case DISK_REPLACEMENT -> replaceDisk(host);
+            case TRUNCATION -> truncate(host);
+            case BAD_SECTOR -> host.badSectors.set(world.random.nextInt(Host.BLOCKS));
+            case HOST_RESTORE ->
+                restoreOrSnapshot(host.name, () -> {
+                    Runnable restore = host.snapshot();
+                    return () -> {
+                        world.hosts.stream()
+                                .filter(it -> it.equals(host) || world.chance(60))
+                                .forEach(this::crash);
+                        restore.run();
+                    };
+                });
+            case ARBITER_RESTORE ->
+                restoreOrSnapshot("", () -> {
+                    Optional<Membership> backup = world.arbiter.stored();
+                    return () -> world.arbiter.restore(backup);
+                });
             case FAILED_ACTION -> {
                 if (host.runs()) {
                     faults.failOperation(host);
@@ -234,6 +264,28 @@ final class MemberScheduler {
                 }
             }
             default -> throw new IllegalArgumentException(disturbance.name());
+        }
+    }
+
+    private void truncate(MemberHost host) {
+        if (host.stored.isEmpty()) {
+            return;
+        }
+        if (host.paused || world.chance(50)) {
+            crash(host);
+        }
+        host.truncate();
+        host.step(new Event.DiskDamaged("truncated"));
+    }
+
+    /// Takes a snapshot, or restores the one that was taken last.
+    private void restoreOrSnapshot(String name, Supplier<Runnable> snapshot) {
+        Runnable restore = snapshots.remove(name);
+        if (restore == null) {
+            snapshots.put(name, snapshot.get());
+        } else {
+            restore.run();
+            world.invariants.restores();
         }
     }
 

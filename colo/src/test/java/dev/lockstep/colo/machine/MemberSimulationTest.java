@@ -28,7 +28,9 @@ class MemberSimulationTest {
     private static final int MOVES = 1_000;
     private static final long SEED = Seeds.get();
     private static final int PAIR_HISTORIES = Rounds.of("lockstep.histories", 100_000);
-    private static final int HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 100);
+
+    /// A history has about 1,500 steps of the state machine. The pair's tests take about 100 for each of its histories.
+    private static final int HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 12);
 
     /// The number of histories for each kind of single fault.
     private static final int FAULT_HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 5_000);
@@ -42,11 +44,19 @@ class MemberSimulationTest {
     @Test
     void members_keep_every_safety_rule_and_converge_once_faults_end() {
         Set<MemberProbe> missed = EnumSet.allOf(MemberProbe.class);
+
         forEachHistory(HISTORIES, world -> {
             runHistory(world);
             missed.removeAll(world.reached);
         });
+
         assertTrue(PAIR_HISTORIES < 100_000 || missed.isEmpty(), "never reached: " + missed);
+    }
+
+    @ParameterizedTest
+    @EnumSource
+    void the_members_survive(MemberScenario scenario) {
+        forEachHistory(FAULT_HISTORIES, scenario::run);
     }
 
     private static void runHistory(MemberWorld world) {
@@ -264,6 +274,8 @@ class MemberSimulationTest {
                 seed++) {
             try {
                 runHistory(new MemberWorld(seed, mutant, null));
+                MemberWorld world = new MemberWorld(seed, mutant, null);
+                world.any(List.of(MemberScenario.values())).run(world);
             } catch (Violation violation) {
                 violated.putIfAbsent(String.valueOf(violation.getMessage()), seed);
             }

@@ -50,6 +50,9 @@ final class MemberWorkload {
     /// A request in transit to a member. It may be applied at any time until its session is fenced.
     private record Transfer(SimulatedSession session, Request request) {}
 
+    /// Whether resyncs make progress.
+    boolean resyncs = true;
+
     private final MemberWorld world;
     private final List<Transfer> transfers = new ArrayList<>();
 
@@ -61,10 +64,37 @@ final class MemberWorkload {
         if (host.admitsRequests()
                 && !host.isBusy(block)
                 && !host.drive.hangs()
-                && world.mutation.mayRead(host.up(), world.nanos())) {
+                && world.mutation.mayRead(host.up(), world.nanos())
+                && isReadable(host, block)) {
             world.trace(() -> "%s reads %d from %d".formatted(host.name, host.disk[block], block));
             world.invariants.read(host);
         }
+    }
+
+    /// Reads a block on a primary, which rewrites a bad sector from another member. Without one, its disk fails.
+    private boolean isReadable(MemberHost host, int block) {
+        if (!host.badSectors.get(block)) {
+            return true;
+        }
+        for (SimulatedSession source : host.sessions) {
+            MemberHost member = source.member;
+            if (source.isOpen()
+                    && source.isAdmitted()
+                    && !source.stalls()
+                    && !member.truncated
+                    && !member.badSectors.get(block)
+                    && !host.isBusy(block)
+                    && host.up().mayRepairFrom(source.id)) {
+                world.reach(MemberProbe.BAD_SECTOR_REPAIRED);
+                host.mark(block);
+                host.write(block, member.disk[block]);
+                host.synced[block] = host.disk[block];
+                return true;
+            }
+        }
+        host.diskFailed = true;
+        host.step(new Event.DiskFailed("a bad sector", /* flush= */ false));
+        return false;
     }
 
     void write(MemberHost host, int block) {
@@ -168,12 +198,16 @@ final class MemberWorkload {
         }
         world.trace(() -> "%s acknowledges %s".formatted(host.name, describe(request)));
         host.requests.remove(request);
+        host.reportWritten(world);
         world.invariants.acknowledged(host, request);
         return true;
     }
 
     /// A request that the local disk fails ends with an error.
     private boolean applyLocally(MemberHost host, Request request) {
+        if (host.truncated) {
+            return host.requests.remove(request);
+        }
         if (host.drive.hangs()) {
             return false;
         }
@@ -181,7 +215,7 @@ final class MemberWorkload {
         if (request.block == FLUSH && !request.local) {
             host.requests.remove(request);
         } else if (request.block != FLUSH && request.local) {
-            host.put(request.block, request.value);
+            host.write(request.block, request.value);
         }
         return request.local;
     }
@@ -194,7 +228,9 @@ final class MemberWorkload {
             return false;
         }
         transfers.remove(transfer);
-        if (!session.isAdmitted() || !(request.block == FLUSH ? member.drive.flush() : member.drive.acceptsWrite())) {
+        if (!session.isAdmitted()
+                || member.truncated
+                || !(request.block == FLUSH ? member.drive.flush() : member.drive.acceptsWrite())) {
             session.failAndReport("the member rejected a request");
             return true;
         }
@@ -203,7 +239,10 @@ final class MemberWorkload {
             if (member.up().hasMembers()) {
                 member.mark(request.block);
             }
-            member.put(request.block, request.value);
+            if (request.isResync()) {
+                world.invariants.resyncs(member, request.block, request.value);
+            }
+            member.write(request.block, request.value);
         }
         request.remote.replace(session, Outcome.PENDING, Outcome.DONE);
         if (request.isResync()) {
@@ -231,7 +270,7 @@ final class MemberWorkload {
     private boolean resync(SimulatedSession session) {
         MemberHost host = session.primary;
         BitSet uncopied = session.uncopied;
-        if (uncopied == null || session.stalls() || host.drive.hangs()) {
+        if (uncopied == null || !resyncs || session.stalls() || host.drive.hangs() || host.truncated) {
             return false;
         }
         int block = uncopied.nextSetBit(0);
@@ -242,14 +281,14 @@ final class MemberWorkload {
                 return false;
             }
         }
-        if (!session.isAdmitted()) {
+        if (!session.isAdmitted() || session.member.truncated) {
             session.failAndReport("the member rejected a request");
         } else if (block < 0) {
             session.uncopied = null;
             world.post(host, new Event.Copied(session.id));
-        } else {
+        } else if (isReadable(host, block)) {
             uncopied.clear(block);
-            if (host.disk[block] != session.member.disk[block]) {
+            if (host.disk[block] != session.member.disk[block] || session.member.badSectors.get(block)) {
                 Request copy = new Request(block, host.disk[block], 0);
                 host.requests.add(copy);
                 send(session, copy);

@@ -24,6 +24,9 @@ final class MemberWorld extends World<MemberHost> {
     /// How long the volume may take to recover when the faults have ended.
     private static final long RECOVERY_MILLIS = 40_000;
 
+    /// How long an operator waits for the members to decide by themselves.
+    private static final long ADVICE_MILLIS = 12_000;
+
     /// The interval at which a node reads the membership record.
     private static final long POLL_NANOS = 1_000 * MILLI;
 
@@ -39,6 +42,9 @@ final class MemberWorld extends World<MemberHost> {
 
     /// The heartbeat time-out of the processes that start from now on.
     long heartbeatTimeoutNanos = Timing.HEARTBEAT_TIMEOUT_NANOS;
+
+    /// When the faults ended, or an operator last followed the advice.
+    private long advisedNanos;
 
     MemberWorld(long seed, Mutation mutation, @Nullable Consumer<String> trace) {
         super(seed, mutation, new EnumMap<>(Probe.class), trace);
@@ -103,6 +109,14 @@ final class MemberWorld extends World<MemberHost> {
         }
     }
 
+    /// Asks a process to stop, and lets it wait for up to a time.
+    void stop(MemberHost host, long millis) {
+        if (host.runs() && !host.markedRegions().isEmpty()) {
+            host.step(new Event.Marked());
+        }
+        command(host, new Order.Quit(nanos() + millis * MILLI));
+    }
+
     /// Returns the primary that was promoted last.
     Optional<MemberHost> primary() {
         return hosts.stream().filter(host -> host.is(Role.PRIMARY)).max(Comparator.comparingInt(host -> host.term));
@@ -152,7 +166,10 @@ final class MemberWorld extends World<MemberHost> {
     void supervise(MemberHost host) {
         if (!host.isUp() && !host.keptDown && !host.drive.hangs()) {
             runtime.start(host);
-        } else if (host.runs() && (host.up().state() == State.FAILED || host.drive.needsRestart())) {
+        } else if (host.runs()
+                && (host.up().state() == State.FAILED
+                        || host.drive.needsRestart()
+                        || (host.truncated && host.is(Role.PRIMARY) && chance(20)))) {
             crash(host, false);
         }
     }
@@ -176,6 +193,12 @@ final class MemberWorld extends World<MemberHost> {
         hosts.forEach(this::supervise);
         passTime(TICK_MILLIS);
         settle();
+    }
+
+    void runFor(long millis) {
+        for (long passed = 0; passed < millis; passed += TICK_MILLIS) {
+            tick();
+        }
     }
 
     void runUntil(BooleanSupplier condition, long millis, String rule) {
@@ -216,6 +239,7 @@ final class MemberWorld extends World<MemberHost> {
     }
 
     private void endFaults() {
+        advisedNanos = nanos();
         faultFree = true;
         arbiter.unreachableFrom.clear();
         for (Network.Link link : network.links) {
@@ -226,6 +250,7 @@ final class MemberWorld extends World<MemberHost> {
         for (MemberHost host : hosts) {
             host.paused = false;
             host.keptDown = false;
+            host.badSectors.clear();
             host.drive.become(SimulatedDrive.Condition.WORKING);
         }
     }
@@ -238,23 +263,20 @@ final class MemberWorld extends World<MemberHost> {
         for (int round = 0; round < 2; round++) {
             tick();
             long since = id();
-            runUntil(
-                    () -> !canServeWithout(lost) || hasWritten(0, since),
-                    RECOVERY_MILLIS,
-                    "the volume serves while enough members are up");
+            runUntil(() -> !canServeWithout(lost) || hasWritten(0, since), RECOVERY_MILLIS, MemberInvariants.SERVES);
         }
     }
 
     private boolean canServeWithout(MemberHost lost) {
         return !arbiter.hasLostData
+                && !invariants.restored
                 && arbiter.stored()
                         .filter(record -> members().stream()
                                         .filter(it -> !it.equals(lost))
                                         .count()
                                 >= record.minimum())
-                        .filter(record -> record.inSync().stream()
-                                .anyMatch(name ->
-                                        !name.equals(lost.name) && host(name).hasCopy()))
+                        .filter(record ->
+                                record.inSync().stream().anyMatch(name -> !name.equals(lost.name) && host(name).good))
                         .isPresent();
     }
 
@@ -286,6 +308,9 @@ final class MemberWorld extends World<MemberHost> {
     }
 
     private boolean isRecovered() {
+        if (invariants.restored) {
+            followAdvice();
+        }
         if (primary().isEmpty()) {
             // After the arbiter has lost its data, a forced promotion may have stored an older record than a member
             // has.
@@ -296,6 +321,29 @@ final class MemberWorld extends World<MemberHost> {
                     .ifPresent(this::forceIfEveryCopyIsLost);
         }
         return isInSync() && hosts.stream().allMatch(host -> host.pending.isEmpty());
+    }
+
+    /// Does what the status advises when the members cannot decide by themselves after a restore.
+    private void followAdvice() {
+        for (MemberHost host : hosts) {
+            if (!host.runs() || !host.up().isIdle() || nanos() - advisedNanos < ADVICE_MILLIS * MILLI) {
+                continue;
+            }
+            if (host.up().members().stream().anyMatch(it -> it.error().equals(Optional.of(MemberStatus.DIVERGED)))) {
+                force(host, new Order.Resync(true));
+            } else if (primary().isEmpty()
+                    && members().contains(host)
+                    && host.up().advice().flatMap(Advice::order).isPresent()) {
+                force(host, new Order.Failover(FailoverTo.LATEST, true));
+            }
+        }
+    }
+
+    private void force(MemberHost host, Order order) {
+        advisedNanos = nanos();
+        invariants.forced = true;
+        reach(MemberProbe.FORCED_AFTER_A_RESTORE);
+        command(host, order);
     }
 
     private void forceIfEveryCopyIsLost(Membership record) {

@@ -188,23 +188,24 @@ enum Mutant implements Mutation {
     };
 
     /// Replaces the record that a step stores, and the machine's own copy of it.
-    private static Step withStoredRecord(Step step, UnaryOperator<DurableRecord> change) {
-        Step changed = mapActions(
+    static Step withStoredRecord(Step step, UnaryOperator<DurableRecord> change) {
+        Step changed = mapStores(
                 step,
-                action -> action
-                                instanceof
-                                Action.Store(
-                                        long ticket,
-                                        var record,
-                                        var lastSynced,
-                                        var disk,
-                                        var owner,
-                                        var enrolment)
-                        ? new Action.Store(ticket, change.apply(record), lastSynced, disk, owner, enrolment)
-                        : action);
+                it -> new Action.Store(
+                        it.ticket(),
+                        change.apply(it.record()),
+                        it.lastSynced(),
+                        it.disk(),
+                        it.owner(),
+                        it.enrolment(),
+                        it.stamp()));
         NodeState modified = Host.state(step).copy();
         modified.record = modified.record.map(change);
         return new Step(modified, changed.actions());
+    }
+
+    static Step mapStores(Step step, UnaryOperator<Action.Store> change) {
+        return mapActions(step, action -> action instanceof Action.Store store ? change.apply(store) : action);
     }
 
     private static Step mapActions(Step step, UnaryOperator<Action> change) {

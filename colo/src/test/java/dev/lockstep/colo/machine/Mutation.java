@@ -84,6 +84,11 @@ interface Mutation {
         return true;
     }
 
+    /// Whether a starting node compares the size of its image with the one that it had.
+    default boolean noticesTruncation() {
+        return true;
+    }
+
     /// Whether local I/O has a time-out.
     default boolean timesOutLocalIo() {
         return true;

@@ -126,7 +126,7 @@ record Operator(PairWorld world, PairRuntime runtime, Settings settings) {
         Step step = Machine.start(
                 decision,
                 settings,
-                new StoredState(record, disk, host.lastSynced, world.markedBytes, host.storedOwner),
+                host.storedState(record, disk, world.markedBytes, Optional.empty(), 0),
                 sync,
                 force,
                 world.nonce(),

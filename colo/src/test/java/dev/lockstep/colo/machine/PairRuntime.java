@@ -95,7 +95,7 @@ final class PairRuntime extends SimulatedRuntime<PairHost> {
                 world.clients.answered(host, it);
                 world.supervisor(host).answered(it);
             }
-            case Action.Ready it -> {}
+            case Action.Ready _, Action.WatchWrites _ -> {}
             case Action.Changed it -> world.invariants.changed(host, before, it);
             case Action.Warn it -> {}
             case Action.Exit it -> {

@@ -59,6 +59,7 @@ record PairWorkload(PairWorld world, PairRuntime runtime) {
         if (allowed) {
             world.trace(() -> host.name + " acknowledges " + write.value);
             host.writes.remove(write);
+            host.reportWritten(world);
             world.invariants.acknowledged(host, write);
             world.clients.acknowledged(host, write);
             world.supervisor(host).acknowledged(write);

@@ -121,7 +121,9 @@ final class SimulatedArbiter {
 
     /// Goes back to an earlier record, as a cluster does that is restored from a backup.
     void restore(Optional<Membership> earlier) {
+        world.trace(() -> "the arbiter is restored from a snapshot");
         membership = earlier;
+        late = null;
     }
 
     /// Loses the membership record, as a cluster does that is created again.

@@ -23,6 +23,7 @@ abstract class SimulatedRuntime<H extends Host> {
             return;
         }
         NodeState before = host.up();
+
         Event seen = world.mutation.before(before, event);
         world.trace(() -> host.name + " <- " + seen);
         run(host, before, Machine.step(before, seen, world.input()));
@@ -37,6 +38,9 @@ abstract class SimulatedRuntime<H extends Host> {
                 return;
             }
             world.trace(() -> "   " + host.name + " -> " + action);
+            host.watchesWrites |= action instanceof Action.WatchWrites
+                    || action instanceof Action.RoleChanged
+                    || action instanceof Action.Attach;
             execute(host, before, action);
         }
     }
@@ -77,6 +81,7 @@ abstract class SimulatedRuntime<H extends Host> {
     /// Begins a store, and returns whether the host survives it.
     boolean beginStore(H host, Action.Store store) {
         host.storedOwner = store.owner();
+        host.storedStamp = store.stamp();
         host.diskReplaced =
                 store.disk() == DiskIdentity.CHANGED || (host.diskReplaced && store.disk() != DiskIdentity.SAME);
         return !world.crashesNow(host);

@@ -122,12 +122,16 @@ class SimulationTest {
         Mutation storesNoOwner = new Mutation() {
             @Override
             public Step after(NodeState before, Step step) {
-                List<Action> actions = new ArrayList<>(step.actions());
-                actions.replaceAll(action -> action instanceof Action.Store it
-                        ? new Action.Store(
-                                it.ticket(), it.record(), it.lastSynced(), it.disk(), Optional.empty(), it.enrolment())
-                        : action);
-                return new Step(Host.state(step), actions);
+                return Mutant.mapStores(
+                        step,
+                        it -> new Action.Store(
+                                it.ticket(),
+                                it.record(),
+                                it.lastSynced(),
+                                it.disk(),
+                                Optional.empty(),
+                                it.enrolment(),
+                                it.stamp()));
             }
         };
         for (Mutation mutant : List.of(readsWithoutLease, admitsOldChannels, ignoresTerm, storesNoOwner)) {

@@ -90,7 +90,9 @@ class StateFileTest {
                 Long.MAX_VALUE,
                 record,
                 Optional.of(new Ownership(Long.MAX_VALUE, record.identity().pair())),
-                Optional.of(new Enrolment(name, Optional.of(largest))));
+                Optional.of(new Enrolment(name, Optional.of(largest))),
+                Long.MAX_VALUE,
+                Optional.of(record.identity().pair()));
         assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
     }
 

@@ -85,6 +85,15 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// Primary: the [Order.Acquire]s that wait for the store and for the secondary's confirmation.
     public List<Long> ownerRequests = List.of();
 
+    /// Secondary: the replies that wait for a store.
+    List<SecondarySession.Confirmation> confirmations = List.of();
+
+    /// The stamp that was last asked to be stored, or 0 if the disk has none. See [Stamps].
+    public long stamp;
+
+    /// Primary: the progress of the current round of stamps.
+    Stamps.Round round;
+
     /// The other node of a pair. For a member it is the session with its primary, while it is a secondary.
     public PeerState peer = new PeerState();
 
@@ -121,6 +130,8 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         unmarkedLoss = LossMarking.atStart(stored);
         owner = stored.owner();
         storedOwner = owner;
+        stamp = stored.stamp();
+        round = Stamps.Round.due(nanos);
         name = stored.enrolment()
                 .map(Enrolment::name)
                 .or(() -> settings.members().self());
@@ -152,6 +163,9 @@ public abstract class NodeState implements ReplicaState, Cloneable {
         storedOwner = other.storedOwner;
         ownerStore = other.ownerStore;
         ownerRequests = other.ownerRequests;
+        confirmations = other.confirmations;
+        stamp = other.stamp;
+        round = other.round;
         peer = other.peer;
         lastSynced = other.lastSynced;
         name = other.name;

@@ -6,11 +6,16 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.WriteLoss;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Optional;
+import java.util.OptionalLong;
+import java.util.stream.Stream;
 
 /// The session of a secondary with its primary, as far as both protocols treat it alike.
 ///
@@ -23,7 +28,40 @@ public final class SecondarySession {
     /// The refusal of a command that only the primary executes.
     public static final String NOT_PRIMARY = "this node is the secondary; run the command on the primary";
 
+    /// A request of the primary that is answered when the store with a ticket is durable.
+    record Confirmation(long ticket, long call, Nonce session) {}
+
     private SecondarySession() {}
+
+    /// Whether this node is the secondary of a session.
+    static boolean isCurrent(Transition<?> t, Nonce session) {
+        return t.node.role == Role.SECONDARY && t.peer.session.equals(Optional.of(session));
+    }
+
+    /// Stores the node's state, and then answers a request of the current session.
+    static void confirmWhenStored(Transition<?> t, long call) {
+        Confirmation added = new Confirmation(t.store(t.record()), call, t.peer.session.orElseThrow());
+        t.node.confirmations =
+                Stream.concat(t.node.confirmations.stream(), Stream.of(added)).toList();
+    }
+
+    /// Answers the requests whose store has ended with an event, and rejects those of a session that has ended.
+    public static void confirm(Transition<?> t, Event event) {
+        if (t.node.confirmations.isEmpty()) {
+            return;
+        }
+        List<Confirmation> waiting = new ArrayList<>();
+        for (Confirmation it : t.node.confirmations) {
+            if (!isCurrent(t, it.session())) {
+                t.reject(new Requester.Peer(it.call()), OVER);
+            } else if (event instanceof Event.Stored && event.ends(it.ticket())) {
+                t.accept(new Requester.Peer(it.call()));
+            } else {
+                waiting.add(it);
+            }
+        }
+        t.node.confirmations = List.copyOf(waiting);
+    }
 
     /// Prepares a node that starts as a secondary.
     public static void start(Transition<?> t, boolean force) {
@@ -44,9 +82,7 @@ public final class SecondarySession {
     /// @param saving whether before-images are saved
     public static void open(Transition<?> t, Requester requester, Message.Join join, boolean saving) {
         boolean full = join.sync() == SyncMode.FULL;
-        t.node.restarted = false;
-        t.node.lostUnflushedWrites = false;
-        t.node.unmarkedLoss = WriteLoss.NONE;
+
         t.node.allowOverwrite = false;
         t.node.error = Optional.empty();
         t.peer.session = Optional.of(join.session());
@@ -56,6 +92,13 @@ public final class SecondarySession {
         t.become(full ? State.SYNCING : State.RUNNING, full ? "resync from the primary" : "connected");
         t.accept(requester, new Message.Joined(join.session()));
         t.idle();
+    }
+
+    /// Forgets the writes that the disk may have lost, when its record no longer depends on them.
+    public static void clearLoss(Transition<?> t) {
+        t.node.restarted = false;
+        t.node.lostUnflushedWrites = false;
+        t.node.unmarkedLoss = WriteLoss.NONE;
     }
 
     /// Ends the session. The caller starts an [Action.Fence].
@@ -126,7 +169,12 @@ public final class SecondarySession {
             Transition<?> t, boolean upToDate, boolean wantsRole, Optional<Message.View> view) {
         NodeState node = t.node;
         Message.Details details = new Message.Details(
-                t.settings.mode(), t.settings.heartbeatTimeoutNanos(), node.owner, wantsRole, upToDate);
+                t.settings.mode(),
+                t.settings.heartbeatTimeoutNanos(),
+                node.owner,
+                wantsRole,
+                upToDate,
+                OptionalLong.of(node.stamp));
         return new Message.Known(
                 node.record,
                 node.incarnation,

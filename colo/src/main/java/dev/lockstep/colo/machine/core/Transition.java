@@ -89,8 +89,14 @@ public abstract class Transition<S extends NodeState> {
     /// Ends the sessions of a primary that gives up its role.
     protected abstract void endSessions(String reason);
 
-    /// Handles a secondary's failure to confirm the volume's owner.
-    protected abstract void ownerRejected(PeerState secondary, String reason);
+    /// Handles a secondary's failure to store the volume's owner or a stamp.
+    protected abstract void secondaryFailed(PeerState secondary, String reason);
+
+    /// Whether the primary sends its stamp to a secondary.
+    protected abstract boolean receivesStamps(PeerState secondary);
+
+    /// Whether every node that may be promoted receives the primary's stamps.
+    protected abstract boolean mayAdvanceStamp();
 
     public Step end() {
         return new Step(node, actions);
@@ -161,7 +167,8 @@ public abstract class Transition<S extends NodeState> {
         DiskIdentity disk = node.damaged ? DiskIdentity.CHANGED : node.diskIdentity;
         LossMarking.storing(node, next);
         node.record = Optional.of(next);
-        long ticket = start(it -> new Action.Store(it, next, node.lastSynced, disk, node.owner, node.enrolment()));
+        long ticket = start(
+                it -> new Action.Store(it, next, node.lastSynced, disk, node.owner, node.enrolment(), node.stamp));
 
         VolumeOwnership.storing(node, ticket);
         return ticket;
@@ -188,6 +195,7 @@ public abstract class Transition<S extends NodeState> {
     public void changeRole(Role role, RoleChange cause, String reason) {
         node.role = role;
         node.allowOverwrite = false;
+        Stamps.expedite(this);
         peer.probe = PeerState.Attempt.waiting(nanos - Timing.PROBE_NANOS);
         act(new Action.RoleChanged(role, cause, reason));
     }

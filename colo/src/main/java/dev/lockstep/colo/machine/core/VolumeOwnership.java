@@ -11,8 +11,8 @@ import java.util.stream.Stream;
 
 /// Decides which client group may write, and stores and replicates the decision before the group's first write.
 ///
-/// The secondary stores the owner with its next record, which precedes any promotion. If the last primary ran a
-/// release that stores no owner, the term that each group presents decides between groups.
+/// A secondary stores the owner before it confirms it, so a restart does not bring a former owner back. If the last
+/// primary ran a release that stores no owner, the term that each group presents decides between groups.
 ///
 /// @hidden
 public final class VolumeOwnership {
@@ -29,16 +29,24 @@ public final class VolumeOwnership {
         if (event instanceof Event.OperatorCommand(long request, Order.Acquire acquire)) {
             acquire(t, request, acquire);
         } else if (event instanceof Event.PeerRequest(long call, Message.SetOwner message)) {
-            if (t.node.role == Role.SECONDARY && t.peer.session.equals(Optional.of(message.session()))) {
-                t.node.owner = Ownership.newer(Optional.of(message.owner()), t.node.owner);
-                t.accept(new Requester.Peer(call));
-            } else {
-                t.reject(new Requester.Peer(call), SecondarySession.OVER);
-            }
+            accept(t, call, message);
         } else {
             return t.node.secondaries().stream().anyMatch(peer -> confirms(t, peer, event));
         }
         return true;
+    }
+
+    private static void accept(Transition<?> t, long call, Message.SetOwner request) {
+        if (!SecondarySession.isCurrent(t, request.session())) {
+            t.reject(new Requester.Peer(call), SecondarySession.OVER);
+            return;
+        }
+        t.node.owner = Ownership.newer(Optional.of(request.owner()), t.node.owner);
+        if (t.node.owner.equals(t.node.storedOwner) && t.node.ownerStore == 0) {
+            t.accept(new Requester.Peer(call));
+        } else {
+            SecondarySession.confirmWhenStored(t, call);
+        }
     }
 
     /// Handles the outcome of a secondary's [Message.SetOwner], and returns whether the event was that.
@@ -48,8 +56,8 @@ public final class VolumeOwnership {
         }
         peer.ownerCall = 0;
         event.failure()
-                .ifPresent(
-                        reason -> t.ownerRejected(peer, "the secondary did not record the volume's owner: " + reason));
+                .ifPresent(reason ->
+                        t.secondaryFailed(peer, "the secondary did not record the volume's owner: " + reason));
         return true;
     }
 

@@ -17,6 +17,8 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.core.LocalFailure;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.ReturnPath;
+import dev.lockstep.colo.machine.core.SecondarySession;
+import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.core.Transition;
 import dev.lockstep.colo.machine.core.VolumeOwnership;
 import dev.lockstep.colo.machine.members.MemberState;
@@ -71,6 +73,8 @@ public final class Machine {
             }
             t.proceed(event);
             VolumeOwnership.replicate(t);
+            Stamps.proceed(t);
+            SecondarySession.confirm(t, event);
         }
         return t.end();
     }
@@ -86,7 +90,7 @@ public final class Machine {
             ReturnPath.tested(t, test);
         } else if (t.node.state == State.FAILED) {
             rejectAsFailed(t, event);
-        } else if (!LocalFailure.handle(t, event) && !VolumeOwnership.handle(t, event)) {
+        } else if (!LocalFailure.handle(t, event) && !VolumeOwnership.handle(t, event) && !Stamps.handle(t, event)) {
             Optional<Transition<?>> converted =
                     t instanceof PairTransition pair ? Conversion.handle(pair, event) : Optional.empty();
             if (converted.isPresent()) {

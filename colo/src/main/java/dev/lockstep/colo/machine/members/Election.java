@@ -2,7 +2,6 @@ package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.DiskIdentity;
-import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Identity;
@@ -16,6 +15,7 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
+import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.core.Trigger;
 import dev.lockstep.colo.machine.members.MemberOperation.Promoting;
 import dev.lockstep.colo.machine.members.MemberOperation.Promoting.Plan;
@@ -59,14 +59,20 @@ final class Election {
         return node.diskFailure.map(_ -> "this node's disk has failed");
     }
 
-    /// Returns why a member may lack writes that were flushed.
-    static Optional<String> obstacle(MemberState node) {
-        return diskObstacle(node)
-                .or(() -> Optional.of("this node is outdated: the primary has continued without it")
-                        .filter(_ -> !isInSet(node)));
+    /// Whether a member's disk has every write that was flushed in its last session or term.
+    static boolean hasFlushedWrites(MemberState node) {
+        return diskObstacle(node).isEmpty();
     }
 
-    private static boolean isInSet(MemberState node) {
+    /// Returns why a member may lack writes that were flushed.
+    static Optional<String> obstacle(MemberState node, long nanos) {
+        return diskObstacle(node)
+                .or(() -> Optional.of("this node is outdated: the primary has continued without it")
+                        .filter(_ -> !isInSet(node)))
+                .or(() -> newerMember(node, nanos).map(name -> "this node's disk is older than that of " + name));
+    }
+
+    static boolean isInSet(MemberState node) {
         return node.membership
                 .filter(it -> it.inSync().contains(node.name.orElseThrow()))
                 .isPresent();
@@ -82,6 +88,10 @@ final class Election {
         if (reachable < record.minimum()) {
             return Optional.of("%d members (the minimum), and %d %s reachable"
                     .formatted(record.minimum(), reachable, reachable == 1 ? "is" : "are"));
+        }
+        Optional<String> newer = newerMember(node, node.tickedNanos);
+        if (newer.isPresent()) {
+            return Optional.of("the promotion of %s, which has newer writes".formatted(newer.get()));
         }
         return Optional.of("the promotion of " + String.join(" or ", record.inSync()));
     }
@@ -206,7 +216,7 @@ final class Election {
         if (t.node.isIdle()
                 && !t.peer.connected
                 && t.peer.handover.isEmpty()
-                && obstacle(t.node).isEmpty()
+                && obstacle(t.node, t.nanos).isEmpty()
                 && !hearsOfPrimary(t.node, t.nanos)) {
             Map<String, Message.Known> responders = responders(t.node, t.nanos);
             if (1 + responders.size() >= t.membership().minimum()
@@ -228,28 +238,25 @@ final class Election {
         return member.equals(t.name()) || responders.containsKey(member);
     }
 
-    /// Whether another member of the set may have writes that this one has lost in a crash or a restore. Missed sweeps
-    /// outweigh a crash, so that two members never yield to each other.
+    /// Returns a member whose recent answer shows that this node lacks writes, whatever the membership record says.
+    static Optional<String> newerMember(MemberState node, long nanos) {
+        return node.members.values().stream()
+                .filter(member -> answer(nanos, member)
+                        .flatMap(MemberPeer.Answer::known)
+                        .filter(it -> Recency.isNewer(node, it))
+                        .isPresent())
+                .map(member -> member.name)
+                .findFirst();
+    }
+
+    /// Whether another member of the set can claim the role, and may have writes that this one has lost.
     private static boolean yieldsTo(MemberTransition t, Map<String, Message.Known> responders) {
         return t.membership().inSync().stream()
                 .flatMap(name -> Stream.ofNullable(responders.get(name)))
-                .anyMatch(other -> {
-                    long ours = Sweep.last(t.node);
-                    long theirs = other.view().orElseThrow().sweep();
-                    return hasMissedSweeps(ours, theirs, other.record())
-                            || (!hasAllWrites(t.node)
-                                    && other.details()
-                                            .filter(Message.Details::upToDate)
-                                            .isPresent()
-                                    && !hasMissedSweeps(theirs, ours, t.node.record));
-                });
-    }
-
-    /// Whether a member's sweep is too far behind that of another, which has this record.
-    private static boolean hasMissedSweeps(long sweep, long otherSweep, Optional<DurableRecord> other) {
-        return sweep != Sweep.NONE
-                && otherSweep > sweep + 1
-                && other.filter(DurableRecord::isShared).isPresent();
+                .filter(it -> Recency.hasCopy(it) && !Recency.isOlder(t.node, it))
+                .filter(it -> responders.values().stream()
+                        .noneMatch(third -> Stamps.isBehind(Stamps.of(it), Stamps.of(third))))
+                .anyMatch(it -> Recency.isPreferred(t.node, it));
     }
 
     /// Returns for how long the primary must have been silent.
@@ -265,8 +272,8 @@ final class Election {
                     timeout,
                     t.node.recording.proposal.get().attempt().triedNanos() + Timing.PROBE_NANOS - t.peer.heardNanos);
         }
-        if (!hasAllWrites(t.node)) {
-            // A silent member may have every write. If all have crashed, the last primary keeps the role.
+        if (!hasAllWrites(t.node) || !t.node.hasServed) {
+            // A silent member may have later writes. If all have restarted, the last primary keeps the role.
             return timeout
                     + (silent > 0 ? Timing.REJOIN_NANOS : 0)
                     + (record.primary().equals(t.name()) ? 0 : Timing.CLAIM_HEAD_START_NANOS);
@@ -307,11 +314,11 @@ final class Election {
             Optional<String> obstacle = t.peer.connected || hearsOfPrimary(t.node, t.nanos)
                     ? Optional.of("the primary is still running, so run `lockstep colo switchover --to %s` there"
                             .formatted(t.name()))
-                    : obstacle(t.node);
+                    : obstacle(t.node, t.nanos);
             if (obstacle.isPresent() && !order.force()) {
                 t.reject(requester, obstacle.get() + Advice.FORCE_HINT);
             } else {
-                boolean loses = obstacle(t.node).isPresent();
+                boolean loses = obstacle(t.node, t.nanos).isPresent();
                 claim(
                         t,
                         requester,

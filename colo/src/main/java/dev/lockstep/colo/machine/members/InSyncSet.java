@@ -4,6 +4,7 @@ import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
 import java.util.ArrayList;
@@ -183,5 +184,10 @@ final class InSyncSet {
                             .formatted(name));
         }
         return next;
+    }
+
+    /// Whether the primary may have lost unflushed writes before its promotion.
+    static boolean followsCrash(MemberState node) {
+        return WriteLoss.of(node.record.orElseThrow().identity().generation()) != WriteLoss.NONE;
     }
 }

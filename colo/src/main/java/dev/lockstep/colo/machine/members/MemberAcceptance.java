@@ -38,6 +38,8 @@ final class MemberAcceptance {
             case DRAINING -> {
                 if (operation.next().standing() == Standing.FOLLOWING) {
                     t.node.diskIdentity = DiskIdentity.SAME;
+                } else {
+                    t.node.stamp = 0;
                 }
                 t.node.operation = operation.at(
                         Stage.STORING,
@@ -46,6 +48,7 @@ final class MemberAcceptance {
             case STORING -> {
                 if (t.node.knowsDisk()) {
                     t.node.reconciling = operation.join().sync() == SyncMode.FULL && !overwrites(operation.join());
+                    t.node.hasServed = true;
                     SecondarySession.open(t, operation.requester(), operation.join(), /* saving= */ false);
                 } else {
                     // The record is inconsistent now, which is true of any disk. Naming this one lets the resync
@@ -60,7 +63,9 @@ final class MemberAcceptance {
     /// Whether the disk is inconsistent until the session's resync has ended.
     private static boolean overwrites(Message.Join join) {
         return join.sync() == SyncMode.FULL
-                && join.admission().filter(Message.Admission::survivor).isEmpty();
+                && join.admission()
+                        .filter(it -> it.survivor() || it.restarted())
+                        .isEmpty();
     }
 
     /// The membership record decides whether the sender is the primary, so histories are not compared.
@@ -90,7 +95,9 @@ final class MemberAcceptance {
             return Optional.of("the secondary knows of a newer primary");
         }
         return Optional.of("the secondary may lack acknowledged writes")
-                .filter(_ -> admission.survivor() && !Election.hasAllWrites(t.node));
+                .filter(_ -> admission.survivor()
+                        ? !Election.hasAllWrites(t.node)
+                        : admission.restarted() && !Election.hasFlushedWrites(t.node));
     }
 
     private static boolean isForeign(MemberTransition t, Message.Join join) {
@@ -112,5 +119,15 @@ final class MemberAcceptance {
             MembershipUpdates.adopt(t, admission.membership());
         }
         return keepsMarks ? t.store(operation.next()) : Sweep.storeMarkingAll(t, operation.next(), admission.sweep());
+    }
+
+    /// Stores that a restarted member is inconsistent, if the primary has continued without it before the end of its
+    /// resync. It then receives writes that may depend on ones that it has lost.
+    static void giveUpIfRemoved(MemberTransition t) {
+        if (t.node.reconciling && t.node.isIdle() && !Election.hasAllWrites(t.node) && !Election.isInSet(t.node)) {
+            t.node.reconciling = false;
+            long _ = t.store(t.record().as(Standing.INCONSISTENT));
+            SecondarySession.updateState(t, "the primary has continued without this member");
+        }
     }
 }

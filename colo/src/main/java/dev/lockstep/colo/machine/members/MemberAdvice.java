@@ -37,7 +37,7 @@ final class MemberAdvice {
             return Advice.plain(
                     "this member has been removed; stop it, or run `lockstep colo member add` on the primary");
         }
-        boolean force = Election.obstacle(node).isPresent();
+        boolean force = Election.obstacle(node, node.tickedNanos).isPresent();
         if (node.diskState() == DiskState.INCONSISTENT) {
             return Advice.plain("start the other members; this disk is resynchronised when there is a primary");
         }

@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.RoleChange;
+import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.colo.machine.core.Demotion;
 import dev.lockstep.colo.machine.core.LocalFailure;
 import dev.lockstep.colo.machine.core.PeerState;
@@ -42,14 +43,19 @@ final class MemberLeaving {
                 + "; see `lockstep colo status`";
     }
 
-    /// Held writes are never acknowledged, so a stop has nothing to flush, and the record stays open.
+    /// Ends an operation that the held writes prevent. They are never acknowledged, so a node that stops has every
+    /// acknowledged write. It stops as a secondary, which flushes its disk and stores a clean stop.
     private static void giveUp(MemberTransition t, Requester requester, Order order, String reason) {
         t.idle();
-        if (order instanceof Order.Quit) {
-            t.exit(requester);
-        } else {
+        if (!(order instanceof Order.Quit)) {
             t.act(new Action.OpenGuest());
             t.reject(requester, reason);
+        } else if (t.node.diskFailure.isPresent() || t.node.unmarkedLoss != WriteLoss.NONE) {
+            t.exit(requester);
+        } else {
+            t.node.operation = new MemberOperation.Leaving(Stage.DRAINING, 0, requester, order, t.nanos);
+            Demotion.demote(t, RoleChange.STOP, "the node was asked to stop");
+            t.node.restarted = false;
         }
     }
 
@@ -58,10 +64,7 @@ final class MemberLeaving {
         return t.node.members.values().stream()
                 .filter(it -> it.required && t.membership().inSync().contains(it.name))
                 .filter(it -> it.isEqual()
-                        || it.join
-                                .flatMap(Message.Join::admission)
-                                .filter(Message.Admission::survivor)
-                                .isPresent())
+                        || it.admission().filter(Message.Admission::survivor).isPresent())
                 .filter(it -> wanted.orElse(it.name).equals(it.name))
                 .max(Comparator.comparing(MemberPeer::isEqual))
                 .map(it -> it.name);

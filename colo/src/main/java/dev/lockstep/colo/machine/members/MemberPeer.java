@@ -80,6 +80,11 @@ public final class MemberPeer extends PeerState {
         probe = Attempt.waiting(nanos - Timing.PROBE_NANOS);
     }
 
+    /// Returns the terms of the last session.
+    Optional<Message.Admission> admission() {
+        return join.flatMap(Message.Join::admission);
+    }
+
     boolean isEqual() {
         return stage == Stage.EQUAL;
     }

@@ -4,6 +4,7 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.MemberStatus;
+import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Refusal;
@@ -26,8 +27,10 @@ final class MemberPrimary {
     /// so that each possible successor continues its history.
     static void begin(MemberTransition t) {
         Recording recording = t.node.recording;
+        t.node.hasServed = true;
         for (MemberPeer member : t.node.members.values()) {
             MemberSession.expect(t, member);
+            member.join = Optional.empty();
             member.equalAtSwitchover = recording.equal.contains(member.name);
             // A predecessor that has handed over without naming itself as equal is stopping, even if it has answered.
             if (recording.predecessor.equals(Optional.of(member.name))
@@ -57,6 +60,7 @@ final class MemberPrimary {
         t.node.recording.proposal.ifPresent(it -> t.reject(it.requester(), reason));
         t.node.recording.proposal = Optional.empty();
         t.node.recording.overridden = false;
+        FinalSweeps.end(t);
     }
 
     static void handle(MemberTransition t, Event event) {
@@ -81,6 +85,8 @@ final class MemberPrimary {
             case Event.RemoteFailed(Optional<Nonce> session, String reason) ->
                 of(t, session).forEach(it -> MemberSession.lose(t, it, reason));
             case Event.Copied(Nonce session) -> of(t, Optional.of(session)).forEach(it -> MemberSession.copied(t, it));
+            case Event.PeerRequest(long call, Message.Stopping request)
+            when !of(t, Optional.of(request.session())).isEmpty() -> FinalSweeps.request(t, call);
             case Event.PeerRequest request -> refuse(t, request.call());
             case Event.OperatorCommand command -> execute(t, command);
             default -> {}
@@ -128,6 +134,7 @@ final class MemberPrimary {
                         });
                 t.accept(requester);
             }
+            case Order.Quit order when FinalSweeps.delays(t, order) -> t.defer(command);
             case Order.Switchover _, Order.Resize _, Order.Quit _ -> MemberLeaving.begin(t, requester, command.order());
             case Order.Supervise _ -> t.reject(requester, MemberSecondary.NOT_SUPERVISED);
             case Order.Acquire _ -> throw new IllegalStateException("handled in every role");
@@ -152,6 +159,7 @@ final class MemberPrimary {
             }
         }
         InSyncSet.proceed(t);
+        FinalSweeps.proceed(t);
         updateState(t);
     }
 

@@ -92,7 +92,10 @@ final class MemberPromotion {
     private static long store(MemberTransition t, Plan plan) {
         Identity identity = t.node.record.isEmpty()
                 ? t.node.recording.proposal.orElseThrow().history()
-                : t.branch(plan.losesWrites() ? WriteLoss.ANY.mark(t.random()) : t.random());
+                : plan.force()
+                        ? t.branchByForce(plan.losesWrites() ? WriteLoss.ANY.mark(t.random()) : t.random())
+                        : t.branch(t.random());
+        t.node.stamp = Math.max(1, t.node.stamp);
         DurableRecord next = new DurableRecord(Standing.PAIRED, identity, true, t.settings.volatileBuffers());
         return Sweep.last(t.node) == Sweep.NONE ? Sweep.storeMarkingAll(t, next, 0) : t.store(next);
     }

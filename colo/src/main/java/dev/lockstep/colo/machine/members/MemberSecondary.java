@@ -28,7 +28,10 @@ final class MemberSecondary {
         }
         var _ = SecondarySession.watch(t, event);
         switch (event) {
-            case Event.Clock _ -> Election.clock(t);
+            case Event.Clock _ -> {
+                MemberAcceptance.giveUpIfRemoved(t);
+                Election.clock(t);
+            }
             case Event.PeerRequest request -> answer(t, request);
             case Event.OperatorCommand command -> execute(t, command);
             case Event.RemoteFailed(var _, String reason) when t.peer.session.isPresent() -> t.report(reason);
@@ -63,14 +66,20 @@ final class MemberSecondary {
                         t.peer.session.equals(Optional.of(message.session()))
                                 ? Refusal.of("the secondary is a member already; try again")
                                 : SecondarySession.OVER);
-            case Message.SetOwner _ -> throw new IllegalStateException("ownership is handled in every role");
+            case Message.Stopping _ -> t.reject(requester, SecondarySession.OVER);
+            case Message.SetOwner _, Message.Stamp _ -> throw new IllegalStateException("handled in every role");
         }
     }
 
     private static Message.Known known(MemberTransition t) {
         boolean upToDate = Election.hasAllWrites(t.node);
         Optional<Message.View> view = t.node.enrolment()
-                .map(it -> new Message.View(it, t.peer.connected, t.node.diskFailure.isEmpty(), Sweep.last(t.node)));
+                .map(it -> new Message.View(
+                        it,
+                        t.peer.connected,
+                        t.node.diskFailure.isEmpty(),
+                        Sweep.last(t.node),
+                        Recency.modifiedMillis(t.node)));
         return SecondarySession.describe(t, upToDate, /* wantsRole= */ upToDate, view);
     }
 
@@ -94,6 +103,7 @@ final class MemberSecondary {
         t.act(new Action.StopSaving());
         t.act(new Action.OpenGuest());
         t.node.reconciling = false;
+        SecondarySession.clearLoss(t);
         t.idle();
         SecondarySession.updateState(t, "the resync is complete");
         t.accept(operation.requester(), new Message.Checkpointed(operation.epoch()));
@@ -136,6 +146,7 @@ final class MemberSecondary {
             case Order.GoAlone _ -> t.reject(requester, "this node is the secondary; fail over to promote it");
             case Order.Resync _, Order.Switchover _, Order.Resize _, Order.Change _ ->
                 t.reject(requester, SecondarySession.NOT_PRIMARY);
+            case Order.Quit order when FinalSweeps.delays(t, order) -> t.defer(command);
             case Order.Quit _ -> {
                 // The other members continue, so there is no primary to wait for.
                 t.act(new Action.ShutGuest());

@@ -5,15 +5,19 @@ import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.Demotion;
 import dev.lockstep.colo.machine.core.Operation;
+import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.core.VolumeOwnership;
 import dev.lockstep.colo.machine.members.MemberPeer.Stage;
 import java.util.Optional;
@@ -24,7 +28,7 @@ import java.util.Set;
 ///
 /// A survivor is a member of the in-sync set that has not restarted. It has every acknowledged write, so it is required
 /// as soon as it is attached, and its resync only settles the writes that were in flight. Any other member is required
-/// after its resync.
+/// after its resync. One that has restarted still has every flushed write, and stays promotable while it is in the set.
 final class MemberSession {
     /// How many sessions in a row may fail before the pause between them grows.
     private static final int QUICK_SESSIONS = 3;
@@ -38,7 +42,9 @@ final class MemberSession {
     static void proceed(MemberTransition t, MemberPeer member) {
         if (member.stage == Stage.ABSENT && t.nanos - member.retryNanos >= 0) {
             member.await(Stage.QUERYING, t.send(member.name, Message.Query.BEFORE_JOIN));
-        } else if (member.stage == Stage.FLUSHED && !VolumeOwnership.isPending(t, member)) {
+        } else if (member.stage == Stage.FLUSHED
+                && !VolumeOwnership.isPending(t, member)
+                && !Stamps.isPending(t, member)) {
             Identity joined = member.join.orElseThrow().identity();
             member.await(
                     Stage.COMPLETING,
@@ -94,9 +100,25 @@ final class MemberSession {
         if (sameVolume) {
             t.node.owner = Ownership.newer(t.node.owner, details.owner());
         }
-        boolean survivor =
-                sameVolume && details.upToDate() && t.membership().inSync().contains(member.name);
-        if (!survivor) {
+        if (sameVolume && !mayOverwrite(t, member, known)) {
+            return;
+        }
+        boolean current = sameVolume
+                && t.membership().inSync().contains(member.name)
+                && !Recency.isOlder(t.node, known)
+                && !Stamps.isBehind(t.node.stamp, Stamps.of(known));
+        boolean survivor = current && details.upToDate();
+        boolean restarted = current && !survivor && Recency.hasCopy(known) && Stamps.areStoredBy(known);
+        if (restarted
+                && t.membership().minimum() == 1
+                && t.node.state == State.WAITING
+                && InSyncSet.followsCrash(t.node)) {
+            // After a crash of all members, writes wait for the comparison. Otherwise the volume would depend on one
+            // disk.
+            if (member.join.isEmpty()) {
+                member.droppableNanos = t.nanos + t.settings.ioTimeoutNanos();
+            }
+        } else if (!survivor) {
             member.droppableNanos = t.nanos;
         }
         long epoch = 1
@@ -109,12 +131,37 @@ final class MemberSession {
                 survivor && member.equalAtSwitchover ? SyncMode.NONE : SyncMode.FULL,
                 member.force,
                 ours.at(epoch),
-                Optional.of(new Message.Admission(t.membership(), member.name, Sweep.last(t.node), survivor)));
+                Optional.of(
+                        new Message.Admission(t.membership(), member.name, Sweep.last(t.node), survivor, restarted)));
         member.join = Optional.of(join);
         member.tracksOwner = true;
+        member.storesStamps = Stamps.areStoredBy(known);
         member.heartbeatTimeoutNanos = details.heartbeatTimeoutNanos();
         member.confirmedNanos = t.nanos;
         member.await(Stage.JOINING, t.send(member.name, join));
+    }
+
+    /// Returns whether a member may be resynchronised from this node, and otherwise ends the attempt. Only a restore of
+    /// a host or of etcd prevents it.
+    private static boolean mayOverwrite(MemberTransition t, MemberPeer member, Message.Known known) {
+        boolean keeps = !member.force
+                && !known.allowOverwrite()
+                && Recency.hasCopy(known)
+                && Recency.hasOtherWrites(t.node, known);
+        if (keeps && t.node.state == State.WAITING && Recency.isNewer(t.node, known)) {
+            Demotion.depose(t, member.name + " has newer writes");
+        } else if (keeps) {
+            lose(t, member, MemberStatus.DIVERGED);
+        } else if (known.record()
+                .orElseThrow()
+                .identity()
+                .descendsFrom(t.record().identity())) {
+            // The member rejects this generation. The next election begins a new one.
+            Demotion.depose(t, member.name + " has followed a primary that the membership record no longer names");
+        } else {
+            return true;
+        }
+        return false;
     }
 
     private static void attach(MemberTransition t, MemberPeer member, Message.Joined joined) {
@@ -197,6 +244,7 @@ final class MemberSession {
         member.connected = false;
         member.required = false;
         member.ownerCall = 0;
+        Stamps.forget(member);
         member.replicatedOwner = Optional.empty();
         member.await(Stage.ABSENT, 0);
     }
@@ -214,6 +262,7 @@ final class MemberSession {
         member.confirmedNanos = t.peer.confirmedNanos;
         member.heartbeatTimeoutNanos = t.peer.heartbeatTimeoutNanos;
         member.tracksOwner = true;
+        member.storesStamps = t.peer.storesStamps;
         member.required = true;
         member.await(Stage.EQUAL, 0);
         t.peer.session = Optional.empty();

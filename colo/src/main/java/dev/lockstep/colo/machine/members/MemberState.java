@@ -41,10 +41,20 @@ public final class MemberState extends NodeState {
     /// The exchange of the membership record with the arbiter and the state file.
     public Recording recording;
 
-    /// Secondary: whether it has every acknowledged write, but may differ from its primary in others.
+    /// Secondary: whether it has every flushed write, but may differ from its primary in others.
     boolean reconciling;
 
-    /// Primary: how many sweeps are needed to clear the marks that it knows of.
+    /// When the disk was last written before this process started, by the clock of its host; 0 if that is unknown.
+    final long modifiedMillis;
+
+    /// Whether this process has been in a session or has been the primary, so that its disk has not been restored
+    /// since.
+    boolean hasServed;
+
+    /// The sweeps that a member's stop waits for.
+    FinalSweeps finalSweeps = FinalSweeps.NONE;
+
+    /// How many sweeps are needed to clear the marks that it knows of.
     int sweepsLeft;
 
     /// For how long after the last clock event the node needs no clock event, unless another event starts something.
@@ -59,6 +69,7 @@ public final class MemberState extends NodeState {
                 decision instanceof StartDecision.Follow follow ? follow.state() : State.WAITING,
                 stored,
                 nanos);
+        modifiedMillis = stored.modifiedMillis();
         membership = stored.enrolment().flatMap(Enrolment::membership);
         recording = new Recording(membership);
     }
@@ -66,6 +77,8 @@ public final class MemberState extends NodeState {
     /// Creates the state of a pair's node that is about to adopt its first membership record.
     public MemberState(NodeState pair) {
         super(pair);
+        modifiedMillis = 0;
+        hasServed = pair.role == Role.PRIMARY || pair.peer.everHeard;
         membership = Optional.empty();
         recording = new Recording(membership);
     }
@@ -231,5 +244,19 @@ public final class MemberState extends NodeState {
     @Override
     protected boolean isReconciling() {
         return reconciling;
+    }
+
+    /// A restarted member is a source only until a primary that has restarted too begins to serve.
+    @Override
+    public boolean mayRepairFrom(Nonce session) {
+        boolean mayLackUnflushed = state == State.WAITING && InSyncSet.followsCrash(this);
+        return isInSync(session)
+                || members.values().stream()
+                        .filter(it -> it.session.equals(Optional.of(session))
+                                && membership.orElseThrow().inSync().contains(it.name))
+                        .anyMatch(it -> it.admission()
+                                .filter(admitted ->
+                                        admitted.survivor() ? it.required : admitted.restarted() && mayLackUnflushed)
+                                .isPresent());
     }
 }

@@ -3,7 +3,9 @@ package dev.lockstep.colo.machine.members;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.RoleChange;
 import dev.lockstep.colo.machine.StepInput;
@@ -44,6 +46,7 @@ public final class MemberTransition extends Transition<MemberState> {
     public void adoptFirst(Membership first) {
         MembershipUpdates.adopt(this, first);
         if (node.role == Role.PRIMARY) {
+            node.stamp = Math.max(1, node.stamp);
             MemberSession.continueFromPair(
                     this, node.members.values().iterator().next());
         }
@@ -57,7 +60,10 @@ public final class MemberTransition extends Transition<MemberState> {
 
     @Override
     public void handle(Event event) {
-        if (MembershipUpdates.handle(this, event) || Sweep.handle(this, event) || Demotion.handle(this, event)) {
+        if (MembershipUpdates.handle(this, event)
+                || Sweep.handle(this, event)
+                || FinalSweeps.handle(this, event)
+                || Demotion.handle(this, event)) {
             return;
         }
         if (node.role == Role.PRIMARY) {
@@ -107,7 +113,7 @@ public final class MemberTransition extends Transition<MemberState> {
     }
 
     @Override
-    protected void ownerRejected(PeerState secondary, String reason) {
+    protected void secondaryFailed(PeerState secondary, String reason) {
         node.secondaries().stream()
                 .filter(secondary::equals)
                 .forEach(member -> MemberSession.lose(this, member, reason));
@@ -149,5 +155,26 @@ public final class MemberTransition extends Transition<MemberState> {
     /// Returns the name of a node that is a member.
     String name() {
         return node.name.orElseThrow();
+    }
+
+    @Override
+    protected boolean receivesStamps(PeerState secondary) {
+        return secondary instanceof MemberPeer member && member.required;
+    }
+
+    @Override
+    protected boolean mayAdvanceStamp() {
+        return InSyncSet.holdReason(node).isEmpty() && !MemberLeaving.isEnding(this);
+    }
+
+    /// Records in the new generation the stamp at which it begins.
+    @Override
+    public Identity branch(Nonce drawn) {
+        return super.branch(Recency.withStamp(drawn, node.stamp));
+    }
+
+    /// Returns this node's history under a new generation that overrules the newer writes of other members.
+    Identity branchByForce(Nonce drawn) {
+        return super.branch(drawn);
     }
 }

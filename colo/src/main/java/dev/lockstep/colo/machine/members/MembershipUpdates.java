@@ -9,6 +9,7 @@ import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.core.Demotion;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
+import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.members.Recording.Proposal;
 import java.util.LinkedHashMap;
 import java.util.Map;
@@ -52,6 +53,12 @@ final class MembershipUpdates {
     /// Takes note of what the arbiter holds.
     static void observe(MemberTransition t, Optional<Membership> stored) {
         stored.ifPresent(it -> learn(t, it));
+        if (t.node.role == Role.PRIMARY && !InSyncSet.grantsLease(t.node, t.nanos) && !t.node.recording.overridden) {
+            stored.filter(it -> it.version() == t.membership().version()
+                            && !it.primary().equals(t.name()))
+                    .ifPresent(it ->
+                            Demotion.depose(t, "etcd was restored, and names " + it.primary() + " as the primary"));
+        }
         t.node.recording.regression =
                 stored.equals(t.node.membership) ? Optional.empty() : Optional.of(new Recording.Regression(stored));
         t.node.recording
@@ -80,6 +87,14 @@ final class MembershipUpdates {
                         .isEmpty()) {
             // The new primary gets the time to join this node.
             t.peer.heardNanos = t.nanos;
+        }
+        if (t.node.role == Role.PRIMARY
+                && !seen.inSync().containsAll(t.membership().inSync())) {
+            // A restore of etcd could make the removed members promotable again.
+            Stamps.expedite(t);
+            if (seen.inSync().size() == 1) {
+                Stamps.leaveAllBehind(t);
+            }
         }
         adopt(t, seen);
         long _ = t.store(t.record());

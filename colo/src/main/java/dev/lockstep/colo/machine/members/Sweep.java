@@ -29,7 +29,7 @@ final class Sweep {
     static final long NONE = -1;
 
     /// A mark is cleared by the third sweep after its last write.
-    private static final int ROUNDS = 3;
+    static final int ROUNDS = 3;
 
     private Sweep() {}
 
@@ -71,12 +71,10 @@ final class Sweep {
             expectMarks(t);
             return true;
         }
-        if (event instanceof Event.Clock && isDue(t)) {
-            t.node.checkpointNanos = t.nanos;
-            Set<Nonce> sessions = swept(t).map(it -> it.session.orElseThrow()).collect(Collectors.toSet());
-            t.node.operation =
-                    new Sweeping(Stage.FLUSHING, t.start(it -> new Action.FlushMembers(it, sessions)), Requester.SELF);
-            t.node.members.values().forEach(it -> it.sweptSession = it.session.filter(sessions::contains));
+        if (event instanceof Event.Clock
+                && t.node.sweepsLeft > 0
+                && t.nanos - t.node.checkpointNanos >= Timing.SWEEP_NANOS) {
+            beginIfReady(t);
         }
         if (!(t.node.operation instanceof Sweeping operation) || !event.ends(operation.ticket())) {
             return false;
@@ -104,19 +102,30 @@ final class Sweep {
                 .filter(it -> !t.membership().newcomers().contains(it.name));
     }
 
-    /// The previous sweep has ended on every member before the flush of the next one begins.
-    private static boolean isDue(MemberTransition t) {
-        return t.node.role == Role.PRIMARY
-                && t.node.sweepsLeft > 0
-                && t.node.isIdle()
-                && t.node.diskFailure.isEmpty()
-                && t.nanos - t.node.checkpointNanos >= Timing.SWEEP_NANOS
-                && swept(t).allMatch(it -> it.isEqual() && it.ticket == 0);
+    /// Whether this node is a primary with which every member can sweep.
+    static boolean isPossible(MemberTransition t) {
+        return t.node.role == Role.PRIMARY && t.node.diskFailure.isEmpty() && swept(t).allMatch(MemberPeer::isEqual);
+    }
+
+    /// Whether the previous sweep has ended on every member.
+    static boolean hasEnded(MemberTransition t) {
+        return t.node.isIdle() && swept(t).allMatch(it -> it.ticket == 0);
+    }
+
+    /// Begins a sweep, unless one is in progress or a member is missing.
+    static void beginIfReady(MemberTransition t) {
+        if (isPossible(t) && hasEnded(t)) {
+            t.node.checkpointNanos = t.nanos;
+            Set<Nonce> sessions = swept(t).map(it -> it.session.orElseThrow()).collect(Collectors.toSet());
+            t.node.operation =
+                    new Sweeping(Stage.FLUSHING, t.start(it -> new Action.FlushMembers(it, sessions)), Requester.SELF);
+            t.node.members.values().forEach(it -> it.sweptSession = it.session.filter(sessions::contains));
+        }
     }
 
     private static void flushed(MemberTransition t) {
         long next = last(t.node) + 1;
-        t.node.sweepsLeft--;
+        t.node.sweepsLeft = Math.max(0, t.node.sweepsLeft - 1);
         for (MemberPeer member : t.node.members.values()) {
             if (member.session.isPresent() && member.session.equals(member.sweptSession)) {
                 member.ticket = t.send(member.name, new Message.SweepMarks(member.session.get(), next));

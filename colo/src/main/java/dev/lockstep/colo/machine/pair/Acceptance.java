@@ -100,6 +100,7 @@ final class Acceptance {
                     t.node.diskIdentity = DiskIdentity.SAME;
                 }
                 t.node.lastSynced = Optional.empty();
+                t.node.stamp = 0;
                 t.node.operation = operation.at(Stage.STORING, t.store(operation.next()));
             }
             case STORING -> {
@@ -118,6 +119,7 @@ final class Acceptance {
     private static void open(PairTransition t, Accepting operation) {
         t.node.hadGuest = t.node.hasClients && !t.node.guestsBlocked;
         t.node.splitBrain = false;
+        SecondarySession.clearLoss(t);
         if (operation.fresh().isPresent()) {
             t.node.guestWrote = false;
             t.act(new Action.SwapBuffers());

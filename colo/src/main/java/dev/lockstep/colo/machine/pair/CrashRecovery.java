@@ -4,6 +4,7 @@ import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.machine.core.Stamps;
 
 /// Keeps the acknowledged writes that a primary has lost in a crash, and that its secondary still has.
 ///
@@ -14,7 +15,15 @@ final class CrashRecovery {
     /// About as much as a link carries in the time of a failover.
     private static final long QUICK_COPY_BYTES = 256L << 20;
 
+    static final String RESTORED =
+            "this disk lacks writes that the peer has, as after a restore from a snapshot, so it does not become the primary again; run `lockstep colo failover --to latest --force` on the peer";
+
     private CrashRecovery() {}
+
+    /// Whether this node's disk and state file are from an earlier time of the session that the peer has followed.
+    static boolean wasRestored(PairTransition t, Message.Known peer) {
+        return Stamps.isBehind(t.node.stamp, Stamps.of(peer)) && isFollowedBy(t, peer);
+    }
 
     /// Whether the peer is the secondary of this node's last session, and has not stored that it is outdated.
     static boolean isFollowedBy(PairTransition t, Message.Known peer) {

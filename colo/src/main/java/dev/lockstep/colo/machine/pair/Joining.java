@@ -23,6 +23,7 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
+import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Plan;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Purpose;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Stage;
@@ -135,6 +136,9 @@ final class Joining {
                     ? Optional.empty()
                     : Optional.of("the former primary has changed since the switchover");
         }
+        if (!force && CrashRecovery.wasRestored(t, known)) {
+            return Optional.of(CrashRecovery.RESTORED);
+        }
         if (!force && leavesAnotherClaim(t, sync, known.record())) {
             return Optional.of("the arbiter may promote another disk in place of this one; pass --sync full with the"
                     + " secondary that this disk had, or --force if there is no other");
@@ -162,6 +166,8 @@ final class Joining {
 
     private static void learn(PairTransition t, Message.Known known) {
         t.peer.tracksOwner = known.details().isPresent();
+        t.peer.storesStamps = Stamps.areStoredBy(known);
+        Stamps.forget(t.peer);
         t.peer.heartbeatTimeoutNanos =
                 known.details().map(Message.Details::heartbeatTimeoutNanos).orElse(Timing.HEARTBEAT_TIMEOUT_NANOS);
         t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
@@ -198,7 +204,11 @@ final class Joining {
 
     /// Whether the disks differ only in what the write-intent bitmaps of the two nodes record.
     private static boolean differsOnlyInBitmap(PairTransition t, Message.Known known) {
-        if (!known.sameDisk() || t.node.lastSynced.isEmpty() || known.record().isEmpty()) {
+        if (!known.sameDisk()
+                || t.node.lastSynced.isEmpty()
+                || known.record().isEmpty()
+                || Stamps.isBehind(Stamps.of(known), t.node.stamp)
+                || Stamps.isBehind(t.node.stamp, Stamps.of(known))) {
             return false;
         }
         DurableRecord theirs = known.record().get();

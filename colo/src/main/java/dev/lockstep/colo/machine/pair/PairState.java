@@ -33,6 +33,9 @@ public final class PairState extends NodeState {
     /// The size of the regions that the write-intent bitmap marked when the process started.
     final long markedBytesAtStart;
 
+    /// Identifies the node in its claims, across restarts.
+    final Nonce id;
+
     /// Secondary: whether the buffers show the disk as it was before the resync that made it inconsistent.
     boolean hasPreSyncSnapshot;
 
@@ -68,6 +71,7 @@ public final class PairState extends NodeState {
 
     public PairState(Settings settings, Nonce incarnation, Role role, State state, StoredState stored, long nanos) {
         super(settings, incarnation, role, state, stored, nanos);
+        id = stored.id().orElse(incarnation);
         mode = settings.mode().mode();
         markedBytesAtStart = stored.markedBytes();
     }

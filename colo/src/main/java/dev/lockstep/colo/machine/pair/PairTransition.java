@@ -4,6 +4,7 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Claim;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.RoleChange;
 import dev.lockstep.colo.machine.Standby;
@@ -169,7 +170,7 @@ public final class PairTransition extends Transition<PairState> {
     }
 
     @Override
-    protected void ownerRejected(PeerState secondary, String reason) {
+    protected void secondaryFailed(PeerState secondary, String reason) {
         // The session that a leaving primary has ended needs no owner.
         if (!(node.operation instanceof PairOperation.Leaving)) {
             PrimarySide.lost(this, reason);
@@ -205,12 +206,24 @@ public final class PairTransition extends Transition<PairState> {
 
     /// Asks the arbiter whether this node may continue alone from its record.
     long claim(Claim.Terms terms) {
-        return start(ticket -> new Action.AskArbiter(ticket, new Claim(record().identity(), record().role(), terms)));
+        return start(ticket -> new Action.AskArbiter(
+                ticket, new Claim(record().identity(), record().role(), terms, Optional.of(node.id))));
     }
 
     /// Starts to store the record of a primary whose secondary holds everything.
     long storeInSync(DurableRecord next) {
         node.lastSynced = Optional.of(next.identity().generation());
         return store(next);
+    }
+
+    /// In the other modes, the epoch of each checkpoint shows how recent a disk is.
+    @Override
+    protected boolean receivesStamps(PeerState secondary) {
+        return node.state == State.RUNNING && node.mode == Mode.SYNC && node.isIdle() && secondary.session.isPresent();
+    }
+
+    @Override
+    protected boolean mayAdvanceStamp() {
+        return receivesStamps(peer) && peer.storesStamps;
     }
 }

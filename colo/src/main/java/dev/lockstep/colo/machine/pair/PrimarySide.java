@@ -19,6 +19,7 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
+import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.pair.PairOperation.Joining.Purpose;
 import java.util.Optional;
 
@@ -127,6 +128,7 @@ final class PrimarySide {
         t.peer.session = Optional.empty();
         t.peer.connected = false;
         t.node.peerBuffers = Optional.empty();
+        Stamps.forget(t.peer);
         t.act(new Action.FailRemote(Optional.empty(), reason));
     }
 

@@ -19,6 +19,7 @@ import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
+import java.util.Optional;
 
 /// Decides the roles of two nodes that choose them automatically, from what both have stored.
 ///
@@ -96,6 +97,14 @@ final class RoleNegotiation {
     private static void decide(PairTransition t, Message.Known known) {
         DurableRecord ours = t.record();
         t.node.owner = Ownership.newer(t.node.owner, known.details().flatMap(Message.Details::owner));
+        if (CrashRecovery.wasRestored(t, known)
+                && !t.node.allowOverwrite
+                && t.node.diskIdentity != DiskIdentity.CHANGED) {
+            t.report(CrashRecovery.RESTORED);
+            t.node.diskIdentity = DiskIdentity.CHANGED;
+            t.node.lastSynced = Optional.empty();
+            long _ = t.store(ours);
+        }
         boolean unfit = ours.standing() == Standing.STALE || t.node.diskFailure.isPresent();
         if ((unfit && CrashRecovery.isFollowedBy(t, known)) || CrashRecovery.handsOver(t, known)) {
             PairDemotion.requestTakeOver(t, Requester.SELF, Message.TakeOver.from(ours));

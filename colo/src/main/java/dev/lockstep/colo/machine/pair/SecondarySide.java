@@ -140,7 +140,9 @@ final class SecondarySide {
                                 : SecondarySession.OVER);
             case Message.HandOver _ ->
                 t.reject(requester, "the secondary's disk is not up to date, or another member has been promoted");
-            case Message.Name _, Message.SetOwner _ -> throw new IllegalStateException("handled before the protocol");
+            case Message.Stopping _ -> t.reject(requester, SecondarySession.OVER);
+            case Message.Name _, Message.SetOwner _, Message.Stamp _ ->
+                throw new IllegalStateException("handled before the protocol");
         }
     }
 

@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.core.Requester;
+import java.util.Optional;
 
 /// Frees a running pair from a grant that the arbiter has stored for its generation, and that no node has used: its
 /// reply was lost, or the node crashed. Such a grant would prevent the other node's claim.
@@ -18,7 +19,7 @@ final class UnusedGrant {
                 || !grant.generation().equals(t.record().identity().generation())) {
             return;
         }
-        if (grant.role() == Role.PRIMARY) {
+        if (grant.role() == Role.PRIMARY || grant.node().equals(Optional.of(t.node.id))) {
             // Only a new generation makes the secondary eligible again. It begins with the resync that follows.
             PrimarySide.lost(t, "the arbiter holds an unused grant of this node, which would prevent a failover");
         } else if (grant.epoch() >= t.record().epoch() && t.node.mode != Mode.COLO) {
