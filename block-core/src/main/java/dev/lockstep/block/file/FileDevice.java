@@ -17,7 +17,6 @@ import dev.lockstep.block.graph.Claimable;
 import dev.lockstep.block.graph.Reopenable;
 import dev.lockstep.block.graph.Resizable;
 import dev.lockstep.block.graph.SharedAlignment;
-import java.lang.foreign.Arena;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.List;
@@ -48,6 +47,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     private final Path path;
     private final OpenFile file;
     private final FileSpace space;
+    private final TruncationGuard guard;
     private final FileResizer resizer;
     private final Transfers transfers;
     private final CacheMode cache;
@@ -68,8 +68,9 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         path = options.path();
         cache = options.cache();
         space = new FileSpace(this, file);
-        resizer = new FileResizer(this, file, space);
-        transfers = new Transfers(this, file);
+        guard = new TruncationGuard(this, file);
+        resizer = new FileResizer(this, file, space, guard);
+        transfers = new Transfers(this, file, guard);
         syncs = new FileSync(this, file, options);
         blockLock = new RangeLock(file.alignment());
         // With direct I/O there are no dirty pages that a failed sync could lose.
@@ -142,19 +143,30 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         int count = target.remaining();
-        if (Thread.currentThread().isVirtual()
-                && (readNow(offset, target) || transferWithAio(Operation.READ, offset, target))) {
-            return;
+        if (!Thread.currentThread().isVirtual()
+                || !(readCached(offset, target) || transferWithAio(Operation.READ, offset, target))) {
+            this.<@Nullable Void>blocking(() -> {
+                transfers.read(offset, target);
+                return null;
+            });
+            syncs.checkReadable(offset, count);
         }
-        this.<@Nullable Void>blocking(() -> {
-            transfers.read(offset, target);
-            return null;
-        });
-        syncs.checkReadable(offset, count);
+        if (!guard.wasReadable(offset + count)) {
+            throw guard.failure();
+        }
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) {
+        int position = target.position();
+        if (readCached(offset, target) && guard.wasReadable(offset + target.limit() - position)) {
+            return true;
+        }
+        target.position(position);
+        return false;
+    }
+
+    private boolean readCached(long offset, ByteBuffer target) {
         int count = target.remaining();
         if (usesNativeAio && !closed.get()) {
             return inlineReads.read(file.fd(), offset, target);
@@ -182,6 +194,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public boolean spliceReadNow(long offset, int length, PagePipe pipe) {
         return !cache.direct()
+                && !guard.isEnabled()
                 && !closed.get()
                 && !syncs.mayBeLost(offset, length)
                 && (file.inMemory() || (file.noWait() && Posix.isCachedNow(file.fd(), offset, length)))
@@ -191,13 +204,17 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         long end = offset + source.remaining();
-        if (!writeInline(offset, source) && !transferWithAio(Operation.WRITE, offset, source)) {
-            blockingWithInodeLock(() -> {
-                transfers.write(end - source.remaining(), source);
-                return null;
-            });
-            syncs.wrote(offset, end - offset);
-        }
+        checkOpen();
+        guard.change(() -> {
+            if (!writeInline(offset, source) && !transferWithAio(Operation.WRITE, offset, source)) {
+                blockingWithInodeLock(() -> {
+                    transfers.write(end - source.remaining(), source);
+                    return null;
+                });
+                syncs.wrote(offset, end - offset);
+            }
+            return null;
+        });
         if (end > size()) {
             blockingWithInodeLock(resizer::truncateLastBlock);
         }
@@ -218,7 +235,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         for (long at = offset; source.position() < end; ) {
             int step = Math.min(WRITE_NOW_MAX_BYTES, end - source.position());
             source.limit(source.position() + step);
-            boolean written = writeNow(at, source);
+            boolean written = writeCached(at, source);
             source.limit(end);
             if (!written) {
                 return false;
@@ -255,6 +272,19 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     /// cause, such as a full disk.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
+        if (closed.get() || !guard.beginChange()) {
+            return false;
+        }
+        int position = source.position();
+        boolean written = writeCached(offset, source);
+        if (guard.endChange() && written) {
+            return true;
+        }
+        source.position(position);
+        return false;
+    }
+
+    private boolean writeCached(long offset, ByteBuffer source) {
         int count = source.remaining();
         if (!canWriteNow || count > WRITE_NOW_MAX_BYTES || !source.isDirect() || closed.get()) {
             return false;
@@ -277,7 +307,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
 
     @Override
     public int storeNow(long offset, int length, PagePipe pipe) {
-        if (!canWriteNow || closed.get()) {
+        if (!canWriteNow || guard.isEnabled() || closed.get()) {
             return 0;
         }
         if (file.inMemory()) {
@@ -295,8 +325,9 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         boolean mayUnmap = flags.contains(WriteFlag.MAY_UNMAP);
         boolean fast = flags.contains(WriteFlag.FAST);
         blockingWithInodeLock(() -> {
+            guard.check();
             if (file.device()) {
-                zeroPages(offset, length, mayUnmap, fast);
+                space.zeroPages(transfers, offset, length, mayUnmap, fast);
             } else {
                 space.zero(offset, length, mayUnmap, fast);
             }
@@ -311,6 +342,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public void discard(long offset, long length) throws BlockException {
         blockingWithInodeLock(() -> {
+            guard.check();
             space.discard(offset, length);
             return null;
         });
@@ -320,6 +352,9 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     public void flush() throws BlockException {
         if (cache != CacheMode.UNSAFE) {
             flusher.flush();
+        }
+        if (!closed.get()) {
+            guard.check();
         }
     }
 
@@ -334,9 +369,12 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
         boolean firstOnly = ExtentLimit.isFirstOnly();
-        return space.isKnownData(offset, length) || syncs.mayBeLost(offset, length)
-                ? List.of(Extent.of(offset, length, Extent.Kind.DATA))
-                : blocking(() -> space.extents(offset, length, firstOnly));
+        List<Extent> allData = List.of(Extent.of(offset, length, Extent.Kind.DATA));
+        if (space.isKnownData(offset, length) || syncs.mayBeLost(offset, length)) {
+            return allData;
+        }
+        List<Extent> extents = blocking(() -> space.extents(offset, length, firstOnly));
+        return guard.isIntact() ? extents : allData;
     }
 
     @Override
@@ -433,22 +471,6 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             blocking(call);
         } finally {
             inlineWrites.slowRequestEnds();
-        }
-    }
-
-    /// Zeroes the whole pages of a range with an ioctl, and writes zeroes to the rest.
-    private void zeroPages(long offset, long length, boolean mayUnmap, boolean fast) throws BlockException {
-        long end = offset + length;
-        long firstPage = Math.min((offset + PAGE_MASK) & ~PAGE_MASK, end);
-        long lastPage = Math.max(end & ~PAGE_MASK, firstPage);
-        if (firstPage < lastPage) {
-            space.zero(firstPage, lastPage - firstPage, mayUnmap, fast);
-        }
-        try (Arena arena = Arena.ofConfined()) {
-            long zeroes =
-                    arena.allocate(FileSpace.PAGE_BYTES, FileSpace.PAGE_BYTES).address();
-            transfers.writeFully(offset, zeroes, firstPage - offset);
-            transfers.writeFully(lastPage, zeroes, end - lastPage);
         }
     }
 

@@ -12,6 +12,7 @@ final class FileResizer {
     private final FileDevice device;
     private final OpenFile file;
     private final FileSpace space;
+    private final TruncationGuard guard;
 
     /// Serializes growth, so that a late caller cannot shrink the file.
     private final ReentrantLock growing = new ReentrantLock();
@@ -19,10 +20,11 @@ final class FileResizer {
     /// The size of a block device when it was opened or last resized. A smaller size is rejected.
     private volatile long requestedDeviceBytes;
 
-    FileResizer(FileDevice device, OpenFile file, FileSpace space) {
+    FileResizer(FileDevice device, OpenFile file, FileSpace space, TruncationGuard guard) {
         this.device = device;
         this.file = file;
         this.space = space;
+        this.guard = guard;
         requestedDeviceBytes = file.size();
     }
 
@@ -97,6 +99,11 @@ final class FileResizer {
     }
 
     private @Nullable Void truncate(long bytes) throws BlockException {
+        guard.resize(bytes, () -> setLength(bytes));
+        return null;
+    }
+
+    private @Nullable Void setLength(long bytes) throws BlockException {
         space.resized();
         int result = Posix.ftruncate(file.fd(), bytes);
         if (result < 0) {

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.posix.Libc;
+import java.lang.foreign.Arena;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -66,6 +67,22 @@ final class FileSpace {
             canZero = isStillSupported(result, "zero", offset, length);
         }
         throw BlockException.at(Kind.UNSUPPORTED, device, "zero", offset, length, "fast zeroing is not supported");
+    }
+
+    /// Zeroes the whole pages of a range with an ioctl, and writes zeroes to the rest.
+    void zeroPages(Transfers transfers, long offset, long length, boolean mayUnmap, boolean fast)
+            throws BlockException {
+        long end = offset + length;
+        long firstPage = Math.min((offset + PAGE_BYTES - 1) & -PAGE_BYTES, end);
+        long lastPage = Math.max(end & -PAGE_BYTES, firstPage);
+        if (firstPage < lastPage) {
+            zero(firstPage, lastPage - firstPage, mayUnmap, fast);
+        }
+        try (Arena arena = Arena.ofConfined()) {
+            long zeroes = arena.allocate(PAGE_BYTES, PAGE_BYTES).address();
+            transfers.writeFully(offset, zeroes, firstPage - offset);
+            transfers.writeFully(lastPage, zeroes, end - lastPage);
+        }
     }
 
     /// Releases the space of a range, as far as that is possible.

@@ -59,6 +59,8 @@ final class Posix {
     private static final int SYNC_FILE_RANGE_WRITE = 2;
     private static final int POSIX_FADV_DONTNEED = 4;
     private static final int AT_EMPTY_PATH = 0x1000;
+    private static final int AT_STATX_DONT_SYNC = 0x4000;
+    private static final int STATX_SIZE = 0x200;
     private static final int STATX_BASIC_STATS = 0x7ff;
     private static final int STATX_DIOALIGN = 0x2000;
 
@@ -221,6 +223,20 @@ final class Posix {
                 throw new IllegalStateException("statx: " + Errno.text(result));
             }
             return Stat.of(fields(out));
+        }
+    }
+
+    /// Returns the length of a regular file as this host knows it, or -1. It never waits for a disk or a server.
+    static long cachedLength(int fd) {
+        Scratch lent = Scratch.take();
+        Scratch scratch = lent == null ? Scratch.ofThread() : lent;
+        try {
+            int flags = AT_EMPTY_PATH | AT_STATX_DONT_SYNC;
+            int result =
+                    (int) STATX.call(scratch.errno, fd, scratch.emptyText(), flags, STATX_SIZE, scratch.statx(), 0);
+            return result < 0 ? -1 : scratch.statxSize();
+        } finally {
+            scratch.release();
         }
     }
 

@@ -23,8 +23,11 @@ final class Scratch {
     private static final int CACHE_RANGE = RUSAGE;
     private static final int CACHE_STAT = CACHE_RANGE + 2 * Long.BYTES;
 
-    /// Three cache lines, so that threads share none. The `rusage` at the end takes 18 words.
-    private static final long BYTES = 192;
+    private static final int STATX = RUSAGE;
+    private static final int STATX_SIZE = STATX + 5 * Long.BYTES;
+
+    /// Five cache lines, so that threads share none. The `statx` at the end takes 32 words.
+    private static final long BYTES = 320;
 
     private static final long ALIGNMENT = 64;
 
@@ -114,6 +117,21 @@ final class Scratch {
     /// Returns `nr_cache` of the `cachestat`.
     long cachedPages() {
         return memory.getLong(CACHE_STAT);
+    }
+
+    /// Stores an empty string and returns its address. It overlaps the `iovec`.
+    long emptyText() {
+        return iovec(0, 0);
+    }
+
+    /// The address of a `struct statx` to be filled. It overlaps the `rusage`.
+    long statx() {
+        return errno.address() + STATX;
+    }
+
+    /// Returns `stx_size` of the `statx`.
+    long statxSize() {
+        return memory.getLong(STATX_SIZE);
     }
 
     /// The address of a `struct rusage` to be filled.

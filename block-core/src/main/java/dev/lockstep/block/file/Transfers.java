@@ -15,11 +15,13 @@ final class Transfers {
 
     private final BlockDevice device;
     private final OpenFile file;
+    private final TruncationGuard guard;
 
     /// @param device identifies the file in errors
-    Transfers(BlockDevice device, OpenFile file) {
+    Transfers(BlockDevice device, OpenFile file, TruncationGuard guard) {
         this.device = device;
         this.file = file;
+        this.guard = guard;
     }
 
     /// Fills the buffer from `offset` on.
@@ -74,6 +76,7 @@ final class Transfers {
             boolean ended = got == 0 || (got > 0 && got % file.alignment() != 0);
             if (ended && done < count) {
                 if (offset + done < file.length()) {
+                    guard.check();
                     throw BlockException.at(
                             Kind.IO, device, "read", offset, count, "another program has truncated the file");
                 }

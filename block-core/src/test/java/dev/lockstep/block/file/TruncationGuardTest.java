@@ -1,0 +1,89 @@
+package dev.lockstep.block.file;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.io.TempDir;
+
+class TruncationGuardTest {
+    private static final int SIZE = 64 << 10;
+    private static final int KEPT = 8192;
+    private static final int LAST = SIZE - 4096;
+
+    @TempDir
+    Path directory;
+
+    private Path path() {
+        return directory.resolve("disk.raw");
+    }
+
+    private FileDevice create() throws IOException {
+        return TruncationGuard.guardingOnOpen(() -> FileDevice.create(FileOptions.of(path()), SIZE));
+    }
+
+    private void setLength(long bytes) throws IOException {
+        try (RandomAccessFile file = new RandomAccessFile(path().toFile(), "rw")) {
+            file.setLength(bytes);
+        }
+    }
+
+    private static ByteBuffer page() {
+        return ByteBuffer.allocateDirect(4096);
+    }
+
+    private static void assertCorrupt(Executable request) {
+        assertEquals(
+                BlockException.Kind.CORRUPT,
+                assertThrows(BlockException.class, request).kind());
+    }
+
+    @Test
+    void no_request_extends_a_truncated_file() throws IOException {
+        try (FileDevice file = create()) {
+            setLength(KEPT);
+            assertFalse(file.writeNow(LAST, page()));
+            assertCorrupt(() -> file.write(LAST, page(), WriteFlag.NONE));
+            assertCorrupt(() -> file.zero(LAST, 4096, WriteFlag.UNMAP));
+            assertCorrupt(() -> file.resize(2 * SIZE));
+            assertCorrupt(() -> file.grow(2 * SIZE));
+            assertCorrupt(file::flush);
+            assertEquals(KEPT, Files.size(path()));
+            file.read(0, page());
+        }
+    }
+
+    @Test
+    void the_missing_part_is_not_a_hole_after_another_program_has_extended_the_file() throws IOException {
+        try (FileDevice file = create()) {
+            setLength(KEPT);
+            assertCorrupt(() -> file.read(KEPT, page()));
+            setLength(SIZE);
+            assertCorrupt(() -> file.read(KEPT, page()));
+            assertFalse(file.readNow(KEPT, page()));
+            assertEquals(List.of(Extent.of(KEPT, 4096, Extent.Kind.DATA)), file.extents(KEPT, 4096));
+        }
+    }
+
+    @Test
+    void a_resize_through_the_device_sets_the_length_that_is_guarded() throws IOException {
+        try (FileDevice file = create()) {
+            file.resize(KEPT);
+            file.flush();
+            file.grow(2 * SIZE);
+            setLength(SIZE);
+            assertCorrupt(file::flush);
+        }
+    }
+}
