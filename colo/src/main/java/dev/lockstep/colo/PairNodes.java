@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.concat.Concatenation;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
@@ -29,6 +30,8 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -78,6 +81,9 @@ public final class PairNodes implements AutoCloseable {
     private volatile List<Part> parts = List.of();
     private volatile Gate disk;
 
+    /// The disks that are regular files.
+    private final Map<Disk, ImageFile> files = new ConcurrentHashMap<>();
+
     /// The node that the guest sees, and the guest's edge to it; null between [#retire] and [#serve].
     private volatile @Nullable Served served;
 
@@ -106,9 +112,16 @@ public final class PairNodes implements AutoCloseable {
                         each, connect(openDisk(each, free(concatenated ? each.name() : FOLLOWING), true)), 0));
             }
             disk = arrange(opened);
+            noteFiles();
         } catch (IOException | RuntimeException e) {
             opened.forEach(part -> graph.disconnect(part.edge()));
             throw e;
+        }
+    }
+
+    private void noteFiles() throws IOException {
+        for (Part part : parts) {
+            ImageFile.of(part.disk(), target(part.edge()).driver()).ifPresent(it -> files.put(part.disk(), it));
         }
     }
 
@@ -167,8 +180,9 @@ public final class PairNodes implements AutoCloseable {
     }
 
     private Node openDisk(Disk file, String name, boolean warns) throws BlockException {
-        Opened opened = PageCache.evictingOnOpen(() -> ExclusiveDevices.claimingOnOpen(() ->
-                Drivers.all().open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true))));
+        Opened opened = PageCache.evictingOnOpen(() ->
+                ExclusiveDevices.claimingOnOpen(() -> TruncationGuard.guardingOnOpen(() -> Drivers.all()
+                        .open(graph, file.tree().with("node-name", name), Inherited.NOTHING.withUnmap(true)))));
         if (warns) {
             OpenImage.warnOfGuesses(opened);
         }
@@ -221,8 +235,80 @@ public final class PairNodes implements AutoCloseable {
         return new LinkProtocol.Common(name + disks, disk.size());
     }
 
+    /// Returns the damage if the tables of a local image refer to data that its file lacks. Call it before the first
+    /// write, which may extend the file. It reads all tables.
+    public Optional<String> findCorruption() {
+        for (Part part : parts) {
+            Gate edge = part.edge();
+            try {
+                for (long at = 0; files.containsKey(part.disk()) && edge.placesOnWrite() && at < edge.size(); ) {
+                    at = edge.extents(at, edge.size() - at).getLast().end();
+                }
+            } catch (BlockException e) {
+                // The request that meets any other error reports it.
+                if (e.kind() == Kind.CORRUPT) {
+                    return Optional.of(e.getMessage());
+                }
+            }
+        }
+        return Optional.empty();
+    }
+
+    /// Returns the damage if another program has truncated a raw image. It blocks.
+    ///
+    /// @param removals whether an image that was deleted or replaced counts too
+    public Optional<String> findDamage(boolean removals) throws IOException {
+        for (Part part : parts) {
+            ImageFile file = files.get(part.disk());
+            Optional<String> damage = file == null
+                    ? Optional.empty()
+                    : file.findTruncation(part.edge().size());
+            if (damage.isEmpty() && file != null && removals) {
+                damage = file.findRemoval();
+            }
+            if (damage.isPresent()) {
+                return damage;
+            }
+        }
+        return Optional.empty();
+    }
+
+    /// Gives each disk an image of its size again, and reopens it. The content is undefined afterwards.
+    ///
+    /// @param damage the message that has reported the damage, which names the image
+    public void restoreDisks(String damage) throws IOException {
+        for (Part part : parts) {
+            ImageFile file = files.get(part.disk());
+            if (file != null) {
+                file.restore(
+                        part.edge().size(),
+                        parts.size() == 1 || damage.contains(file.path().toString()));
+            }
+        }
+        try {
+            reopen();
+        } finally {
+            noteFiles();
+        }
+    }
+
     /// Reopens the disks. A disk whose flush has failed fails all further flushes until it is reopened.
+    ///
+    /// @throws BlockException `CORRUPT` if a path no longer leads to the whole image
     public void renewDisk() throws BlockException {
+        Optional<String> damage;
+        try {
+            damage = findDamage(true);
+        } catch (IOException e) {
+            throw new BlockException(Kind.IO, "cannot reopen the disk: " + e.getMessage(), e);
+        }
+        if (damage.isPresent()) {
+            throw new BlockException(Kind.CORRUPT, damage.get());
+        }
+        reopen();
+    }
+
+    private void reopen() throws BlockException {
         for (Part part : parts) {
             Node present = target(part.edge());
             graph.renew(present, () -> openDisk(part.disk(), present.name(), false));

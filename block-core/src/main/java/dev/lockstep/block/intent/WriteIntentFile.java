@@ -14,11 +14,14 @@ import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
 import java.io.Closeable;
+import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
+import java.nio.channels.FileChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.BitSet;
+import java.util.OptionalLong;
 import java.util.UUID;
 import java.util.stream.IntStream;
 import java.util.zip.CRC32C;
@@ -186,6 +189,19 @@ public final class WriteIntentFile implements Closeable {
                     "%s is not a write-intent bitmap: choose another path for it".formatted(file.description()));
         }
         return header;
+    }
+
+    /// Returns the size that a log's only disk had when the log was last opened; empty if no intact log shows it.
+    public static OptionalLong recordedDiskBytes(Path path) {
+        try (FileChannel file = FileChannel.open(path)) {
+            ByteBuffer header = page();
+            int _ = file.read(header);
+            return header.getLong(0) == MAGIC && header.getLong(CHECKED_BYTES) == headerChecksum(header, 0)
+                    ? OptionalLong.of(header.getLong(SIZE_AT))
+                    : OptionalLong.empty();
+        } catch (IOException _) {
+            return OptionalLong.empty();
+        }
     }
 
     /// The file size for a disk of this size.
@@ -406,9 +422,13 @@ public final class WriteIntentFile implements Closeable {
     }
 
     private long checksum(ByteBuffer header) {
+        return headerChecksum(header, starts.length);
+    }
+
+    private static long headerChecksum(ByteBuffer header, int furtherDisks) {
         CRC32C crc = new CRC32C();
         crc.update(header.slice(0, CHECKED_BYTES));
-        crc.update(header.slice(STARTS_AT, starts.length * Long.BYTES));
+        crc.update(header.slice(STARTS_AT, furtherDisks * Long.BYTES));
         return crc.getValue();
     }
 

@@ -32,7 +32,7 @@ import org.slf4j.LoggerFactory;
 
 /// Runs this host's replica of the volume with one name, and restarts it after a failure.
 ///
-/// [#failure] and [#report] may be called from any thread, and the rest only by the volume's worker.
+/// [#failure], [#damage] and [#report] may be called from any thread, and the rest only by the volume's worker.
 final class LocalReplica {
     /// A failed replica is restarted after as long as it had been failing, but no later than this.
     private static final long RESTART_NANOS_MAX = TimeUnit.SECONDS.toNanos(30);
@@ -84,6 +84,15 @@ final class LocalReplica {
     Duration failingFor() {
         long now = System.nanoTime();
         return Duration.ofNanos(now - failingSince.orElse(now));
+    }
+
+    /// Describes the damage to the image that no resync has repaired yet; null if there is none.
+    @Nullable
+    String damage() {
+        return nodes.replica(name)
+                .flatMap(ReplicaNode::damage)
+                .map("the replica is damaged, and needs a resync from a good copy: "::concat)
+                .orElse(null);
     }
 
     boolean isStarted() {
@@ -161,7 +170,9 @@ final class LocalReplica {
         Reserve kept = reserve;
         // A primary with a full pool hands over as after a disk failure, and rejoins without a restart.
         boolean full = kept != null && kept.isExhausted() && status.state() != State.FAILED;
-        if (!full && status.health() != null && status.health().disk() == DiskState.FAILED) {
+        // A damaged primary has no successor. It serves the rest of its data, which it would not do after a restart.
+        boolean keepsRole = status.role() == Role.PRIMARY && node.damage().isPresent();
+        if (!full && !keepsRole && status.health() != null && status.health().disk() == DiskState.FAILED) {
             throw new IOException(Objects.requireNonNullElse(status.error(), "its disk has failed"));
         }
         if (status.state() == State.RUNNING) {
@@ -200,7 +211,7 @@ final class LocalReplica {
                         .map(it -> describe(node.status(), it, node.copyStatus().orElse(null))));
     }
 
-    private static HostReport.NodeReport describe(Status status, Membership membership, @Nullable CopyStatus copy) {
+    private HostReport.NodeReport describe(Status status, Membership membership, @Nullable CopyStatus copy) {
         Set<String> inSync = new TreeSet<>();
         Map<String, HostReport.Progress> resyncs = new TreeMap<>();
         for (Status.Replica member : status.role() == Role.PRIMARY ? status.members() : List.<Status.Replica>of()) {
@@ -210,6 +221,9 @@ final class LocalReplica {
             } else if (member.state().equals(MemberStatus.Condition.SYNCING.label())) {
                 resyncs.put(member.name(), new HostReport.Progress(sync.copiedBytes(), sync.totalBytes()));
             }
+        }
+        if (damage() != null) {
+            inSync.remove(host.name());
         }
         NodeFacts facts = new NodeFacts(
                 status.role() == Role.PRIMARY,

@@ -94,7 +94,7 @@ final class VolumeWorker {
                 new HostReport.VolumeReport(
                         clients,
                         replica.failure(),
-                        loop.fault(),
+                        Optional.ofNullable(loop.fault()).orElse(replica.damage()),
                         replica.report().orElse(null)));
     }
 

@@ -221,13 +221,36 @@ final class DataPath implements AutoCloseable {
         try {
             watch.test(rawDisk);
         } catch (BlockException e) {
-            if (!mayReopen) {
+            if (watch.reportDamage(e) || !mayReopen) {
                 throw e;
             }
-            nodes.renewDisk();
-            watch.test(rawDisk);
+            reopenDisk();
         } finally {
             used.open();
+        }
+    }
+
+    private void reopenDisk() throws BlockException {
+        try {
+            nodes.renewDisk();
+        } catch (BlockException e) {
+            boolean _ = watch.reportDamage(e);
+            throw e;
+        }
+        watch.test(rawDisk);
+    }
+
+    /// Restores the damaged images of a secondary. Those of a primary stay as they are, because its clients would read
+    /// zeroes in place of the missing data.
+    void restoreDisk(DiskDamage damage, String reason) throws IOException {
+        if (primary != null || watch.hasOverdueRequests()) {
+            throw new BlockException(Kind.CORRUPT, reason);
+        }
+        disk.drain();
+        try {
+            damage.restore(reason);
+        } finally {
+            disk.open();
         }
     }
 

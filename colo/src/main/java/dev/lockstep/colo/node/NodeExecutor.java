@@ -13,6 +13,7 @@ import dev.lockstep.colo.arbiter.Fence;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.PeerConnection;
 import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
@@ -46,6 +47,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final PairNodes nodes;
     private final StateFile stateFile;
     private final SecondaryExecutor.Host host;
+    private final DiskDamage damage;
     private final WatchedDisk watch;
     private final PeerConnection peer;
     private final NodeReporter reporter;
@@ -89,7 +91,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.nodes = nodes;
         this.stateFile = stateFile;
         resyncRate = options.resyncRate;
-        watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, this::flushPeer);
+        damage = new DiskDamage(options.disks, nodes, stateFile, this::post);
+        watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, damage, this::flushPeer);
         if (hosting != null) {
             watch.shareEventLoops();
         }
@@ -112,6 +115,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private Step firstStep() throws IOException {
         if (stateFile.enrolment().isPresent()) {
             MemberRules.check(options, stateFile.enrolment().get());
+        }
+        if (stateFile.isDamaged() && options.role.equals(Optional.of(Role.PRIMARY)) && !options.force) {
+            throw new IOException(("cannot start as the primary: %s; promote the peer and start this node as its"
+                            + " secondary, or pass --force to overwrite the peer with what remains")
+                    .formatted(stateFile.damage().orElseThrow()));
         }
         boolean hasBuffers = options.listen != null;
         Optional<DurableRecord> record =
@@ -162,6 +170,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (primary != null) {
             primary.applyResyncRate();
         }
+    }
+
+    DiskDamage damage() {
+        return damage;
     }
 
     PeerConnection peer() {
@@ -246,6 +258,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             case Action.Send(long call, String member, Message.Request request) -> peer.send(call, member, request);
             case Action.Demote(long ticket) -> demote(ticket);
             case Action.Grow grow -> grow(grow);
+            case Action.TestDisk(long ticket)
+            when damage.pending().isPresent() -> {
+                String reason = damage.pending().orElseThrow();
+                actor.beginBetweenStores(ticket, () -> path.restoreDisk(damage, reason));
+            }
             case Action.DisconnectClients(String reason) -> exports.disconnectClients(reason);
             case Action.Changed changed -> reporter.stateChanged(actor.node(), changed);
             case Action.RoleChanged changed -> reporter.roleChanged(actor.node(), changed);
@@ -271,6 +288,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     @Override
     public void tick() {
         watch.checkTimeouts();
+        damage.update(actor.node());
     }
 
     private void flushPeer() {
@@ -315,7 +333,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             path.close();
             try {
                 SecondaryExecutor.discardBuffers(options.buffers.place());
+                damage.beforeGrowing();
                 nodes.grow(grow.disk(), grow.bytes());
+                stateFile.recordSizes();
             } finally {
                 replacePath(node);
             }
@@ -357,7 +377,17 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (store.record().role() == Role.SECONDARY && store.lastSynced().isEmpty()) {
             path.outOfSync().clear();
         }
-        stateFile.store(store.record(), store.disk(), store.owner(), store.enrolment(), store.stamp());
+        // The record keeps the reason, and the state machine may have decided on it before it received the damage.
+        Optional<String> damaged = damage.pending();
+        if (damaged.isPresent()) {
+            stateFile.markDamaged(damaged.get());
+        }
+        stateFile.store(
+                store.record(),
+                damaged.isPresent() ? DiskIdentity.CHANGED : store.disk(),
+                store.owner(),
+                store.enrolment(),
+                store.stamp());
     }
 
     @Override

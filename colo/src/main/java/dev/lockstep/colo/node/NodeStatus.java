@@ -59,7 +59,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                 (isSecondary ? path.secondary().bufferUse() : node.peerBuffers()).orElse(null),
                 node.hasMembers() ? members.peer() : pairPeer,
                 primary.flatMap(PrimaryExecutor::progress).orElse(null),
-                executor.actor().lastError(),
+                executor.damage().unrepaired().orElse(executor.actor().lastError()),
                 node.advice().map(Advice::text).orElse(null),
                 disks(),
                 target == null ? null : target.format(),

@@ -338,6 +338,13 @@ public final class ReplicaNode implements Side {
         return actor.node().membership();
     }
 
+    /// Returns the damage to this node's images that no resync has repaired yet.
+    ///
+    /// @hidden
+    public Optional<String> damage() {
+        return executor.damage().unrepaired();
+    }
+
     /// Returns the state of every member; nothing for a pair.
     ///
     /// @hidden

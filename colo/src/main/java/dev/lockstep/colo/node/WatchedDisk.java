@@ -41,6 +41,7 @@ final class WatchedDisk {
 
     private final IoWatchdog watchdog;
     private final Consumer<Event> post;
+    private final DiskDamage damage;
     private final Runnable flushPeer;
     private final boolean abandonsReads;
     private final BufferPool buffers = new BufferPool();
@@ -51,10 +52,11 @@ final class WatchedDisk {
 
     /// @param abandonsReads whether reads can be abandoned, which costs each blocking read one copy
     /// @param flushPeer flushes the secondary's disk, and posts the event for a failure before it returns
-    WatchedDisk(Duration timeout, boolean abandonsReads, Consumer<Event> post, Runnable flushPeer) {
+    WatchedDisk(Duration timeout, boolean abandonsReads, Consumer<Event> post, DiskDamage damage, Runnable flushPeer) {
         this.watchdog = new IoWatchdog(timeout);
         this.abandonsReads = abandonsReads;
         this.post = post;
+        this.damage = damage;
         this.flushPeer = flushPeer;
     }
 
@@ -96,11 +98,25 @@ final class WatchedDisk {
     /// Posts a failure. A secondary whose disk fails too could not take over, so it is flushed first: if that
     /// fails, the state machine drops the secondary and keeps the role.
     private void report(Failure range, String reason, boolean losesWrites) {
+        prepareReport(range);
+        post.accept(new Event.DiskFailed(reason, losesWrites));
+    }
+
+    private void prepareReport(Failure range) {
         lastFailure = range;
         if (hasSuccessor) {
             flushPeer.run();
         }
-        post.accept(new Event.DiskFailed(reason, losesWrites));
+    }
+
+    /// Reports an error if it shows that an image has lost data, and returns whether it does.
+    boolean reportDamage(BlockException error) {
+        if (error.kind() != Kind.CORRUPT) {
+            return false;
+        }
+        prepareReport(Failure.NO_RANGE);
+        damage.report(error.getMessage());
+        return true;
     }
 
     /// Whether an error shows that the disk is faulty, and not that the request was wrong.
@@ -118,7 +134,9 @@ final class WatchedDisk {
             disk.flush();
         } catch (BlockException e) {
             // A write with FUA or an image's metadata may have hit the failure first, and reopening hides it.
-            post.accept(new Event.DiskFailed(e.getMessage(), true));
+            if (!reportDamage(e)) {
+                post.accept(new Event.DiskFailed(e.getMessage(), true));
+            }
             throw e;
         }
         Failure failure = lastFailure;
@@ -319,7 +337,7 @@ final class WatchedDisk {
         private void failed(Failure range, BlockException error) {
             boolean losesWrites = range.length() == 0 || Flusher.isPermanent(error);
             boolean isFull = mayBeFull && error.kind() == Kind.NO_SPACE && range.write() && !losesWrites;
-            if (!abandoned && isFault(error) && !isFull) {
+            if (!abandoned && isFault(error) && !isFull && !reportDamage(error)) {
                 report(range, error.getMessage(), losesWrites);
             }
         }

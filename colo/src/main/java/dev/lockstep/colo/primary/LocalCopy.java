@@ -11,7 +11,8 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /// Reads the primary's disk. On a volume with members, a range that the disk cannot read is taken from another
-/// member and rewritten. The disk counts as failed only if no member answers or the rewrite fails. Thread-safe.
+/// member and rewritten. The disk counts as failed only if no member answers or the rewrite fails. A truncated or
+/// corrupt image is not rewritten, because the extent of its damage is unknown. Thread-safe.
 final class LocalCopy {
     /// A rewrite covers whole units of this size, because a disk would have to read the rest of a damaged one.
     private static final int UNIT_BYTES = 4096;
@@ -64,7 +65,7 @@ final class LocalCopy {
                 target.position(target.limit());
                 return null;
             } catch (BlockException e) {
-                if (e.kind() == Kind.IO || e.kind() == Kind.CORRUPT) {
+                if (e.kind() == Kind.IO) {
                     return e;
                 }
             }

@@ -11,6 +11,7 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.MarkedBytes;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -76,7 +77,7 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         long diskBytes = nodes.disk().size();
         long[] starts =
                 nodes.parts().stream().skip(1).mapToLong(PairNodes.Part::offset).toArray();
-        Path file = state.resolveSibling(state.getFileName() + ".regions");
+        Path file = StateFile.bitmap(state);
         return new OutOfSyncTracker(diskBytes, PairIntentLog.open(file, guard, diskBytes, starts));
     }
 

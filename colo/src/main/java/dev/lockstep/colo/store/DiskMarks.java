@@ -12,8 +12,12 @@ import java.nio.file.attribute.BasicFileAttributes;
 import java.nio.file.attribute.FileTime;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
+import java.util.stream.IntStream;
+import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -21,12 +25,20 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A file is recognised by its inode number and its time of birth, and a block device by its serial number.
 /// Device numbers are ignored, because they may change at a reboot. When a node stops, it also records each
-/// file's modification time, which shows a change of content in place.
+/// file's modification time, which shows a change of content in place. A disk never shrinks, so one that is smaller
+/// than
+/// its recorded size is damaged.
 ///
 /// @hidden
 public final class DiskMarks {
     /// The start of a line with a modification time and a virtual size. These lines come last.
     static final String STOPPED = "stopped ";
+
+    /// The size of a disk that is not open.
+    static final long UNKNOWN_SIZE = -1;
+
+    /// A line with a virtual size and the disk's name. The largest size of a disk counts.
+    private static final Pattern SIZE = Pattern.compile("size (\\d{1,18}) bytes ?(.*)");
 
     private static final Pattern DEVICE_NUMBER = Pattern.compile("\\(dev=\\p{XDigit}+,");
 
@@ -108,13 +120,70 @@ public final class DiskMarks {
                 lines.append(STOPPED)
                         .append(index)
                         .append(' ')
-                        .append(sizes.get(index))
+                        .append(Math.max(0, sizes.get(index)))
                         .append(' ')
                         .append(modified)
                         .append('\n');
             }
         }
         return lines.toString();
+    }
+
+    static boolean isSize(String line) {
+        return SIZE.matcher(line).matches();
+    }
+
+    /// Returns a line for each disk that is larger than a lock file shows.
+    String sizeLines(List<String> lockFile, List<Long> sizes) {
+        return IntStream.range(0, disks.size())
+                .filter(index ->
+                        sizes.get(index) > recordedSize(lockFile, index).orElse(UNKNOWN_SIZE))
+                .mapToObj(index -> "size %d bytes %s"
+                                .formatted(sizes.get(index), name(index))
+                                .strip() + "\n")
+                .collect(Collectors.joining());
+    }
+
+    private String name(int index) {
+        return disks.get(index).disk().name();
+    }
+
+    private OptionalLong recordedSize(List<String> lockFile, int index) {
+        return lockFile.stream()
+                .map(SIZE::matcher)
+                .filter(line -> line.matches() && line.group(2).equals(name(index)))
+                .mapToLong(line -> Long.parseLong(line.group(1)))
+                .max();
+    }
+
+    /// Returns the size that each disk has had. Earlier releases have recorded it only at a clean stop, and in the
+    /// write-intent bitmap.
+    List<OptionalLong> recordedSizes(List<String> lockFile, OptionalLong bitmapBytes) {
+        if (disks.size() > 1 || recordedSize(lockFile, 0).isPresent()) {
+            return IntStream.range(0, disks.size())
+                    .mapToObj(index -> recordedSize(lockFile, index))
+                    .toList();
+        }
+        LongStream atStop = lockFile.stream()
+                .filter(line -> line.matches(STOPPED + "0 \\d{1,18} .*"))
+                .mapToLong(line -> Long.parseLong(line.split(" ", 4)[2]));
+        return List.of(LongStream.concat(atStop, bitmapBytes.stream()).max());
+    }
+
+    /// Returns the damage if a disk that a lock file describes is smaller than it was.
+    Optional<String> findTruncation(List<String> lockFile, List<OptionalLong> recorded, List<Long> sizes) {
+        List<String> stored =
+                lockFile.stream().map(DiskMarks::withoutDeviceNumber).toList();
+        return IntStream.range(0, disks.size())
+                .filter(index -> sizes.get(index) != UNKNOWN_SIZE
+                        && sizes.get(index) < recorded.get(index).orElse(0)
+                        && compare(disks.get(index), stored) != DiskIdentity.CHANGED)
+                .mapToObj(index -> "%s has been truncated from %d to %d bytes"
+                        .formatted(
+                                disks.get(index).disk().image(),
+                                recorded.get(index).orElseThrow(),
+                                sizes.get(index)))
+                .findFirst();
     }
 
     /// Compares the disks with the lines of a lock file.

@@ -3,6 +3,7 @@ package dev.lockstep.colo.store;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
@@ -12,9 +13,6 @@ import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
-import java.nio.channels.FileLock;
-import java.nio.channels.OverlappingFileLockException;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.AtomicMoveNotSupportedException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
@@ -27,8 +25,6 @@ import java.util.Optional;
 import java.util.UUID;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 
 /// The durable record of one node, and the lock that keeps a second process away from it.
 ///
@@ -47,24 +43,8 @@ import org.slf4j.LoggerFactory;
 public final class StateFile implements AutoCloseable {
     private static final int SLOTS = 2;
 
-    /// The limit on the lock file: its note, and a 4 KiB path and the marks of each disk.
-    private static final int NOTE_BYTES_MAX = 160 << 10;
-
-    private static final String NOTE = """
-        This file locks a Lockstep state. The state itself is in the files beside it that end
-        in .0 and .1; keep all of them, and keep them with the disk.
-        """;
-
-    private static final String FOREIGN =
-            "%s is not a Lockstep state file and would be overwritten; name another file with --state";
-
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
-
     private final Path path;
-    private final DiskMarks marks;
-    private final Supplier<List<Long>> sizes;
-    private final FileChannel lockChannel;
-    private final FileLock lock;
+    private final LockFile lockFile;
     private long sequence;
     private Optional<DurableRecord> record;
     private Optional<Ownership> owner;
@@ -74,27 +54,12 @@ public final class StateFile implements AutoCloseable {
     private long modifiedMillis;
     private @Nullable IOException broken;
 
-    /// Whether the record describes the present disks, so that [#close] notes their modification times.
-    private boolean recordsTimes;
+    private DiskIdentity identity;
 
-    /// Whether the lock file describes the present disks.
-    private boolean claimed;
-
-    private final DiskIdentity identity;
-
-    private StateFile(
-            Path path,
-            DiskMarks marks,
-            Supplier<List<Long>> sizes,
-            FileLock lock,
-            DiskIdentity identity,
-            Optional<Slot> newest) {
+    private StateFile(Path path, LockFile lockFile, DiskIdentity identity, Optional<Slot> newest) {
         this.path = path;
-        this.marks = marks;
-        this.sizes = sizes;
+        this.lockFile = lockFile;
         this.identity = identity;
-        this.lockChannel = lock.channel();
-        this.lock = lock;
         this.sequence = newest.map(Slot::sequence).orElse(0L);
         this.record = newest.map(Slot::record);
         this.owner = newest.flatMap(Slot::owner);
@@ -110,7 +75,7 @@ public final class StateFile implements AutoCloseable {
         return open(
                 path,
                 DiskMarks.read(disks),
-                () -> Collections.nCopies(disks.all().size(), 0L));
+                () -> Collections.nCopies(disks.all().size(), DiskMarks.UNKNOWN_SIZE));
     }
 
     /// Locks and reads a state file, which need not exist yet.
@@ -120,59 +85,31 @@ public final class StateFile implements AutoCloseable {
     /// @throws IOException if another process has locked it, if it cannot be read or written, or if both its
     ///     slots are damaged
     public static StateFile open(Path path, DiskMarks marks, Supplier<List<Long>> sizes) throws IOException {
-        if (Files.exists(path) && !Files.isRegularFile(path)) {
-            throw new IOException(FOREIGN.formatted(path));
-        }
+        LockFile.checkType(path);
         // A record whose store has failed may still be cached.
         List.of(path, slot(path, 0), slot(path, 1)).forEach(PageCache::evict);
-        FileChannel channel;
+        LockFile lockFile = LockFile.open(path, marks, sizes);
         try {
-            channel = FileChannel.open(
-                    path, StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
-        } catch (IOException e) {
-            throw new IOException("state file %s cannot be opened: %s".formatted(path, FileErrors.reason(e)), e);
-        }
-        try {
-            FileLock lock = lock(path, channel);
             Optional<Slot> newest = newest(path);
-            String text = text(channel);
-            if (!text.startsWith(NOTE) && !NOTE.startsWith(text)) {
-                throw new IOException(FOREIGN.formatted(path));
-            }
             DiskIdentity identity = newest.isEmpty()
                     ? DiskIdentity.SAME
-                    : marks.compare(text.lines().toList(), sizes.get());
-            if (identity == DiskIdentity.CHANGED) {
-                LOG.warn(
-                        "{} is not the disk that the state file {} describes: it was replaced, or modified while this node was stopped",
-                        marks,
-                        path);
-                newest = newest.map(Slot::opened);
-            }
-            StateFile file = new StateFile(path, marks, sizes, lock, identity, newest);
+                    : lockFile.compare(WriteIntentFile.recordedDiskBytes(bitmap(path)));
+            StateFile file = new StateFile(
+                    path, lockFile, identity, identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
             file.modifiedMillis = marks.modifiedMillis();
             if (newest.isEmpty()) {
                 file.prepare();
-            } else if (identity != DiskIdentity.CHANGED) {
-                file.forgetModificationTimes(text);
             }
             return file;
         } catch (IOException e) {
-            channel.close();
+            lockFile.close();
             throw e;
         }
     }
 
-    /// Removes the modification times from the lock file, before the disks are written to.
-    private void forgetModificationTimes(String text) throws IOException {
-        int times = text.indexOf("\n" + DiskMarks.STOPPED);
-        String rest = times < 0 ? text : text.substring(0, times + 1);
-        if (times >= 0) {
-            lockChannel.truncate(rest.getBytes(StandardCharsets.UTF_8).length);
-            lockChannel.force(true);
-        }
-        claimed = rest.equals(NOTE + marks.text());
-        recordsTimes = true;
+    /// Returns the file of the write-intent bitmap that belongs to a state file.
+    public static Path bitmap(Path path) {
+        return path.resolveSibling(path.getFileName() + ".regions");
     }
 
     /// Returns the record that was last read or stored.
@@ -210,6 +147,43 @@ public final class StateFile implements AutoCloseable {
         return identity;
     }
 
+    /// Returns why the record does not describe the present disks; empty if it does.
+    public Optional<String> damage() {
+        return lockFile.damage();
+    }
+
+    /// Whether the disks are known to have lost data, and not only to have been changed.
+    public boolean isDamaged() {
+        return lockFile.isDamaged();
+    }
+
+    /// Durably records that the disks have lost data. They count as changed until a record is stored for them.
+    public void markDamaged(String reason) throws IOException {
+        try {
+            lockFile.markDamaged(reason);
+        } catch (IOException e) {
+            throw new IOException("state file %s cannot be written: %s".formatted(path, FileErrors.reason(e)), e);
+        }
+        identity = DiskIdentity.CHANGED;
+        record = record.map(DurableRecord::opened);
+    }
+
+    /// Whether a truncation would have been detected. That is not so before the first store to a file of an earlier
+    /// release that has recorded no sizes.
+    public boolean knowsSizes() {
+        return lockFile.knowsSizes();
+    }
+
+    /// Records the sizes of the disks, after one has grown durably.
+    public void recordSizes() {
+        lockFile.recordSizes();
+    }
+
+    /// Sets the marks of disks that were replaced while they were marked as damaged.
+    public void useMarks(DiskMarks marks) {
+        lockFile.useMarks(marks);
+    }
+
     /// Makes a record durable that describes the present disks.
     public void store(DurableRecord next) throws IOException {
         store(next, DiskIdentity.SAME);
@@ -242,12 +216,10 @@ public final class StateFile implements AutoCloseable {
                     broken);
         }
         try {
-            if (disk == DiskIdentity.SAME && !claimed) {
-                claim();
-            } else if (disk == DiskIdentity.CHANGED && recordsTimes) {
-                describe("");
-                claimed = false;
-                recordsTimes = false;
+            if (disk == DiskIdentity.SAME) {
+                lockFile.claim();
+            } else if (disk == DiskIdentity.CHANGED) {
+                lockFile.disown();
             }
             // The first record goes into every slot, so that no later one takes more space.
             do {
@@ -272,9 +244,7 @@ public final class StateFile implements AutoCloseable {
     /// is too late to find the file system full.
     private void prepare() throws IOException {
         try {
-            if (!claimed) {
-                claim();
-            }
+            lockFile.claim();
             Files.write(temporary(), new byte[SLOTS * Slot.BYTES_MAX]);
         } catch (IOException e) {
             Files.deleteIfExists(temporary());
@@ -294,45 +264,11 @@ public final class StateFile implements AutoCloseable {
         if (record.isEmpty()) {
             Files.deleteIfExists(temporary());
         }
-        try (lockChannel) {
-            if (recordsTimes && record.isPresent()) {
-                recordModificationTimes();
+        try (lockFile) {
+            if (record.isPresent()) {
+                lockFile.recordModificationTimes();
             }
-            lock.release();
         }
-    }
-
-    private void recordModificationTimes() {
-        try {
-            ByteBuffer lines = StandardCharsets.UTF_8.encode(marks.modificationTimes(sizes.get()));
-            int _ = lockChannel.write(lines, lockChannel.size());
-            lockChannel.force(true);
-        } catch (IOException e) {
-            LOG.debug("state file {}: the disks' modification times were not recorded: {}", path, e.getMessage());
-        }
-    }
-
-    private void claim() throws IOException {
-        describe(marks.text());
-        claimed = true;
-        recordsTimes = true;
-    }
-
-    /// Rewrites the lock file. After a crash in the middle of that, the disks count as changed.
-    private void describe(String disks) throws IOException {
-        byte[] text = (NOTE + disks).getBytes(StandardCharsets.UTF_8);
-        writeFully(lockChannel, text);
-        lockChannel.truncate(text.length);
-        lockChannel.force(true);
-    }
-
-    /// Reads up to [#NOTE_BYTES_MAX] bytes, which is all of a valid lock file.
-    private static String text(FileChannel channel) throws IOException {
-        ByteBuffer bytes = ByteBuffer.allocate(NOTE_BYTES_MAX);
-        while (bytes.hasRemaining() && channel.read(bytes, bytes.position()) >= 0) {
-            // Reads until the end or the limit.
-        }
-        return StandardCharsets.UTF_8.decode(bytes.flip()).toString();
     }
 
     private void write(Path slot, byte[] bytes) throws IOException {
@@ -367,20 +303,6 @@ public final class StateFile implements AutoCloseable {
             throw new IOException("its file system cannot rename atomically", e);
         }
         DirectorySync.parentOf(slot);
-    }
-
-    private static FileLock lock(Path path, FileChannel channel) throws IOException {
-        String taken =
-                "state file %s is in use by another process; stop that process, or name another file with --state";
-        try {
-            FileLock lock = channel.tryLock();
-            if (lock != null) {
-                return lock;
-            }
-        } catch (OverlappingFileLockException e) {
-            throw new IOException(taken.formatted(path), e);
-        }
-        throw new IOException(taken.formatted(path));
     }
 
     private static Optional<Slot> newest(Path path) throws IOException {

@@ -2,12 +2,15 @@ package dev.lockstep.colo.store;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Identity;
@@ -274,6 +277,52 @@ class StateFileTest {
         store(copy, clean);
         assertEquals(Optional.of(clean), load(copy));
         assertEquals(Optional.of(clean.opened()), load(renamed));
+    }
+
+    @Test
+    void a_disk_that_was_too_small_stays_damaged_when_it_has_grown_again() throws IOException {
+        crashWith(8192);
+        assertEquals(DiskIdentity.SAME, identityWith(16384));
+        assertEquals(DiskIdentity.CHANGED, identityWith(8192));
+        assertEquals(DiskIdentity.CHANGED, identityWith(32768));
+        crashWith(8192);
+        assertEquals(DiskIdentity.SAME, identityWith(8192));
+    }
+
+    @Test
+    void the_write_intent_bitmap_shows_the_size_that_an_earlier_release_has_not_recorded() throws IOException {
+        crashWith(8192);
+        String earlier = Files.readString(state()).replaceAll("size .*\n", "");
+        Files.writeString(state(), earlier);
+        try (StateFile file = open(4096)) {
+            assertFalse(file.knowsSizes());
+        }
+        Files.writeString(state(), earlier);
+        WriteIntentFile.open(StateFile.bitmap(state()), 8192).close();
+        assertEquals(DiskIdentity.CHANGED, identityWith(4096));
+    }
+
+    /// Opens the state of one file, whose disk has this size.
+    private StateFile open(long diskBytes) throws IOException {
+        Path disk = directory.resolve("disk.raw");
+        if (!Files.exists(disk)) {
+            Files.createFile(disk);
+        }
+        return StateFile.open(state(), DiskMarks.read(Disks.lone(disk, null)), () -> List.of(diskBytes));
+    }
+
+    /// Stores a record, and leaves the files as a crash would.
+    private void crashWith(long diskBytes) throws IOException {
+        try (StateFile file = open(diskBytes)) {
+            file.store(following(1));
+        }
+        Files.writeString(state(), Files.readString(state()).replaceAll("stopped .*\n", ""));
+    }
+
+    private DiskIdentity identityWith(long diskBytes) throws IOException {
+        try (StateFile file = open(diskBytes)) {
+            return file.diskIdentity();
+        }
     }
 
     /// Returns the length of a slot's text, without the padding of empty lines.

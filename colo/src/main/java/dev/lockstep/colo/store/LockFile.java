@@ -1,0 +1,253 @@
+package dev.lockstep.colo.store;
+
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.colo.machine.DiskIdentity;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.channels.FileChannel;
+import java.nio.channels.OverlappingFileLockException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.util.List;
+import java.util.Optional;
+import java.util.OptionalLong;
+import java.util.function.Supplier;
+import java.util.stream.Collectors;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The file that locks a [StateFile], and holds the [DiskMarks] of the disks that its record describes.
+///
+/// Sizes and modification times are appended, so a crash while they are written leaves the other lines intact. One
+/// thread at a time may use it.
+final class LockFile implements AutoCloseable {
+    /// The limit on the file: its note, and a 4 KiB path and the marks of each disk.
+    private static final int BYTES_MAX = 160 << 10;
+
+    /// The start of the line that replaces the marks of damaged disks.
+    private static final String DAMAGED = "damaged ";
+
+    private static final String NOTE = """
+        This file locks a Lockstep state. The state itself is in the files beside it that end
+        in .0 and .1; keep all of them, and keep them with the disk.
+        """;
+
+    private static final String FOREIGN =
+            "%s is not a Lockstep state file and would be overwritten; name another file with --state";
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
+    private final Path path;
+    private final FileChannel channel;
+    private final Supplier<List<Long>> sizes;
+    private DiskMarks marks;
+    private String text = "";
+
+    /// Why the record does not describe the present disks; empty if it does.
+    private Optional<String> damage = Optional.empty();
+
+    private boolean knowsSizes = true;
+
+    private LockFile(Path path, FileChannel channel, DiskMarks marks, Supplier<List<Long>> sizes) {
+        this.path = path;
+        this.channel = channel;
+        this.marks = marks;
+        this.sizes = sizes;
+    }
+
+    /// Locks and reads the file, which need not exist yet.
+    static LockFile open(Path path, DiskMarks marks, Supplier<List<Long>> sizes) throws IOException {
+        FileChannel channel;
+        try {
+            channel = FileChannel.open(
+                    path, StandardOpenOption.CREATE, StandardOpenOption.READ, StandardOpenOption.WRITE);
+        } catch (IOException e) {
+            throw new IOException("state file %s cannot be opened: %s".formatted(path, FileErrors.reason(e)), e);
+        }
+        try {
+            LockFile file = new LockFile(path, channel, marks, sizes);
+            file.lock();
+            file.read();
+            return file;
+        } catch (IOException e) {
+            channel.close();
+            throw e;
+        }
+    }
+
+    /// Rejects a device or a directory, before anything opens it.
+    static void checkType(Path path) throws IOException {
+        if (Files.exists(path) && !Files.isRegularFile(path)) {
+            throw new IOException(FOREIGN.formatted(path));
+        }
+    }
+
+    private void lock() throws IOException {
+        String taken =
+                "state file %s is in use by another process; stop that process, or name another file with --state";
+        try {
+            if (channel.tryLock() == null) {
+                throw new IOException(taken.formatted(path));
+            }
+        } catch (OverlappingFileLockException e) {
+            throw new IOException(taken.formatted(path), e);
+        }
+    }
+
+    private void read() throws IOException {
+        ByteBuffer bytes = ByteBuffer.allocate(BYTES_MAX);
+        while (bytes.hasRemaining() && channel.read(bytes, bytes.position()) >= 0) {
+            // Reads until the end or the limit.
+        }
+        text = StandardCharsets.UTF_8.decode(bytes.flip()).toString();
+        if (!text.startsWith(NOTE) && !NOTE.startsWith(text)) {
+            throw new IOException(FOREIGN.formatted(path));
+        }
+    }
+
+    /// Compares the disks with the file, and prepares it for writes to the disks.
+    ///
+    /// @param bitmapBytes the size of the only disk according to its write-intent bitmap, which counts if an
+    ///     earlier release has recorded none here
+    DiskIdentity compare(OptionalLong bitmapBytes) throws IOException {
+        List<String> lines = text.lines().toList();
+        List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
+        Optional<String> truncation = marks.findTruncation(lines, recorded, sizes.get());
+        if (truncation.isPresent()) {
+            markDamaged(truncation.get());
+        }
+        damage = text.lines()
+                .filter(line -> line.startsWith(DAMAGED))
+                .map(line -> line.substring(DAMAGED.length()))
+                .findFirst();
+        if (damage.isPresent()) {
+            LOG.warn("the disk of the state file {} is damaged, and needs a full resync: {}", path, damage.get());
+            return DiskIdentity.CHANGED;
+        }
+        DiskIdentity identity = marks.compare(lines, sizes.get());
+        if (identity == DiskIdentity.CHANGED) {
+            LOG.warn(
+                    "{} is not the disk that the state file {} describes: it was replaced, or modified while this node was stopped",
+                    marks,
+                    path);
+            damage = Optional.of("%s was replaced or modified".formatted(marks));
+            return identity;
+        }
+        forgetModificationTimes();
+        knowsSizes = recorded.stream().allMatch(OptionalLong::isPresent);
+        if (knowsSizes) {
+            recordSizes();
+        }
+        return identity;
+    }
+
+    private void forgetModificationTimes() throws IOException {
+        int times = text.indexOf("\n" + DiskMarks.STOPPED);
+        if (times >= 0) {
+            text = text.substring(0, times + 1);
+            channel.truncate(text.getBytes(StandardCharsets.UTF_8).length);
+            channel.force(true);
+        }
+    }
+
+    Optional<String> damage() {
+        return damage;
+    }
+
+    boolean isDamaged() {
+        return text.startsWith(NOTE + DAMAGED);
+    }
+
+    boolean knowsSizes() {
+        return knowsSizes;
+    }
+
+    void useMarks(DiskMarks next) {
+        marks = next;
+    }
+
+    /// Makes the file describe the present disks.
+    void claim() throws IOException {
+        String described = text.lines()
+                .filter(line -> !DiskMarks.isSize(line))
+                .map(line -> line + "\n")
+                .collect(Collectors.joining());
+        if (!described.equals(NOTE + marks.text())) {
+            rewrite(marks.text() + marks.sizeLines(List.of(), sizes.get()));
+        }
+        damage = Optional.empty();
+        knowsSizes = true;
+        recordSizes();
+    }
+
+    /// Makes the file describe no disk, unless it is known not to describe the present ones.
+    void disown() throws IOException {
+        if (damage.isEmpty()) {
+            rewrite("");
+            damage = Optional.of("%s may differ from its peer's disk in unknown places".formatted(marks));
+        }
+    }
+
+    /// Makes the file describe no disk, and keeps the reason. Earlier releases take that for a replaced disk.
+    void markDamaged(String reason) throws IOException {
+        rewrite(DAMAGED + reason.replace('\n', ' ') + "\n");
+        damage = Optional.of(reason);
+        knowsSizes = true;
+    }
+
+    /// Appends the size of each disk that has grown. After a failure, the former size still shows most truncations.
+    void recordSizes() {
+        try {
+            if (damage.isEmpty()) {
+                append(marks.sizeLines(text.lines().toList(), sizes.get()));
+            }
+        } catch (IOException e) {
+            LOG.warn("state file {}: the disks' sizes were not recorded: {}", path, FileErrors.reason(e));
+        }
+    }
+
+    /// Appends the modification times of the disks, which are closed.
+    void recordModificationTimes() {
+        try {
+            if (damage.isEmpty()) {
+                append(marks.modificationTimes(sizes.get()));
+            }
+        } catch (IOException e) {
+            LOG.debug("state file {}: the disks' modification times were not recorded: {}", path, e.getMessage());
+        }
+    }
+
+    private void append(String lines) throws IOException {
+        if (!lines.isEmpty()) {
+            write(lines, text.getBytes(StandardCharsets.UTF_8).length);
+            channel.force(true);
+            text += lines;
+        }
+    }
+
+    /// Replaces all that follows the note. After a crash in the middle of that, the disks count as changed.
+    private void rewrite(String lines) throws IOException {
+        if (!text.equals(NOTE + lines)) {
+            channel.truncate(write(NOTE + lines, 0));
+            channel.force(true);
+            text = NOTE + lines;
+        }
+    }
+
+    /// Returns the number of bytes.
+    private int write(String lines, long position) throws IOException {
+        ByteBuffer bytes = StandardCharsets.UTF_8.encode(lines);
+        while (bytes.hasRemaining()) {
+            channel.write(bytes, position + bytes.position());
+        }
+        return bytes.limit();
+    }
+
+    /// Releases the lock.
+    @Override
+    public void close() throws IOException {
+        channel.close();
+    }
+}

@@ -1,0 +1,219 @@
+package dev.lockstep.colo.node;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.create.Qcow2Creator;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Tests a pair whose images lose data.
+@Slow
+class DiskDamageTest {
+    private static final int SIZE = 4 << 20;
+    private static final int STEP = 64 << 10;
+
+    /// What a truncation leaves, which includes the tables of a qcow2 image.
+    private static final int KEPT = 1 << 20;
+
+    private static final Duration TIMEOUT = Duration.ofMinutes(1);
+
+    @TempDir
+    Path directory;
+
+    private final Map<String, ReplicaNode> nodes = new HashMap<>();
+    private String format = "raw";
+
+    @AfterEach
+    void crashAll() throws IOException {
+        for (ReplicaNode node : nodes.values()) {
+            node.crash();
+        }
+        nodes.clear();
+    }
+
+    @ParameterizedTest
+    @CsvSource({"raw, a", "raw, b", "qcow2, a"})
+    void an_image_that_is_truncated_under_a_write_is_rebuilt(String imageFormat, String host) throws Exception {
+        format = imageFormat;
+        startPair();
+        truncate(host);
+        try (RemoteDevice client = open("a")) {
+            // The last block would give a raw image its size again.
+            client.write(SIZE - 512, ByteBuffer.allocate(512), WriteFlag.DURABLE);
+            assertIntact(client);
+        }
+        assertRebuilt(host);
+        assertEquals(format.equals("qcow2"), Files.exists(directory.resolve(host + ".img.damaged")));
+    }
+
+    @Test
+    void an_idle_image_that_is_replaced_is_rebuilt_and_the_other_file_is_kept() throws Exception {
+        startPair();
+        Files.delete(image("a"));
+        Files.writeString(image("a"), "another file");
+        await().atMost(TIMEOUT).until(() -> node("b").status().role() == Role.PRIMARY);
+        assertRebuilt("a");
+        assertEquals("another file", Files.readString(directory.resolve("a.img.damaged")));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"raw", "qcow2"})
+    void a_primary_that_is_truncated_in_a_crash_is_not_promoted_and_is_rebuilt(String imageFormat) throws Exception {
+        format = imageFormat;
+        startPair();
+        crashAll();
+        truncate("a");
+        start("a");
+        assertTrue(node("a").damage().isPresent());
+        assertThrows(QmpException.class, () -> node("a").failover(FailoverTo.LATEST, false));
+        start("b");
+        node("b").failover(FailoverTo.LATEST, true);
+        assertRebuilt("a");
+    }
+
+    @Test
+    void a_sole_primary_fails_the_missing_part_and_does_not_overwrite_its_peer() throws Exception {
+        startPair();
+        Objects.requireNonNull(nodes.remove("b")).crash();
+        await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
+        try (RemoteDevice client = open("a")) {
+            client.write(512, ByteBuffer.allocate(512), WriteFlag.DURABLE);
+            truncate("a");
+            assertThrows(BlockException.class, () -> client.write(SIZE - 512, marker(0), WriteFlag.NONE));
+            assertThrows(BlockException.class, () -> client.read(KEPT, ByteBuffer.allocate(512)));
+            client.read(0, ByteBuffer.allocate(512));
+        }
+        assertTrue(String.valueOf(node("a").status().error()).contains("truncated"));
+        start("b");
+        assertThrows(QmpException.class, () -> node("a").resync(false));
+        assertEquals(KEPT, Files.size(image("a")));
+        assertEquals(marker(SIZE - STEP), ByteBuffer.wrap(Files.readAllBytes(image("b")), SIZE - STEP, 512));
+        assertThrows(IOException.class, Objects.requireNonNull(nodes.remove("a"))::close);
+    }
+
+    /// Waits for the resync of a host, and reads its copy after a restart.
+    private void assertRebuilt(String host) throws Exception {
+        await().atMost(TIMEOUT).until(() -> {
+            ReplicaNode other = node(host.equals("a") ? "b" : "a");
+            if (other.status().role() == Role.PRIMARY && other.status().state() == State.DEGRADED) {
+                try {
+                    other.resync(false);
+                } catch (QmpException _) {
+                    // The image has not been restored yet. The primary would wait for seconds before it tries again.
+                }
+            }
+            return isRunning() && node(host).damage().isEmpty();
+        });
+        crashAll();
+        start(host);
+        assertEquals(Optional.empty(), node(host).damage());
+        node(host).failover(FailoverTo.LATEST, true);
+        try (RemoteDevice client = open(host)) {
+            assertIntact(client);
+        }
+    }
+
+    private boolean isRunning() {
+        return nodes.values().stream().allMatch(node -> node.status().state() == State.RUNNING);
+    }
+
+    private static ByteBuffer marker(long offset) {
+        return ByteBuffer.allocate(512).putLong(0, offset + 1);
+    }
+
+    private static void assertIntact(RemoteDevice client) throws BlockException {
+        for (long offset = 0; offset < SIZE; offset += STEP) {
+            ByteBuffer found = ByteBuffer.allocate(512);
+            client.read(offset, found);
+            assertEquals(marker(offset), found.clear());
+        }
+    }
+
+    private void startPair() throws Exception {
+        for (String host : new String[] {"a", "b"}) {
+            try (FileDevice file = FileDevice.create(FileOptions.of(image(host)), format.equals("raw") ? SIZE : 0)) {
+                if (format.equals("qcow2")) {
+                    Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
+                }
+            }
+            start(host);
+        }
+        node("a").failover(FailoverTo.LATEST, false);
+        await().atMost(TIMEOUT).until(this::isRunning);
+        try (RemoteDevice client = open("a")) {
+            for (long offset = 0; offset < SIZE; offset += STEP) {
+                client.write(offset, marker(offset), WriteFlag.NONE);
+            }
+            client.flush();
+        }
+    }
+
+    private void start(String host) throws Exception {
+        String other = host.equals("a") ? "b" : "a";
+        nodes.put(
+                host,
+                ReplicaNode.start(NodeOptions.builder("vm1", Disks.lone(image(host), format))
+                        .mode(Mode.SYNC)
+                        .export(socket(host, "guest"))
+                        .listen(socket(host, "target"))
+                        .monitor(socket(host, "monitor"))
+                        .peer(socket(other, "target"), socket(other, "monitor"))
+                        .heartbeatTimeout(TIMEOUT)
+                        .build()));
+    }
+
+    private void truncate(String host) throws IOException {
+        try (RandomAccessFile file = new RandomAccessFile(image(host).toFile(), "rw")) {
+            file.setLength(KEPT);
+        }
+    }
+
+    private RemoteDevice open(String host) throws BlockException {
+        return RemoteDevice.open(RemoteOptions.of(node(host).guestExports().getFirst()));
+    }
+
+    private ReplicaNode node(String host) {
+        return Objects.requireNonNull(nodes.get(host));
+    }
+
+    private Path image(String host) {
+        return directory.resolve(host + ".img");
+    }
+
+    private Address socket(String host, String name) {
+        return new Address.Unix(directory.resolve(host + "." + name));
+    }
+}
