@@ -15,6 +15,7 @@ import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.concurrent.CountDownLatch;
+import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
 /// Serves the volume of a pair on a host that has no disk, as `lockstep colo attach` does.
@@ -47,8 +48,21 @@ public final class AttachedVolume implements AutoCloseable {
     public static AttachedVolume start(
             List<Peer> nodes, Address export, @Nullable Address monitor, PairTls tls, Duration clientTimeout)
             throws IOException, InterruptedException {
+        return start(nodes, export, monitor, tls, clientTimeout, UnaryOperator.identity());
+    }
+
+    /// Starts a volume with a [Forwarder#routing].
+    static AttachedVolume start(
+            List<Peer> nodes,
+            Address export,
+            @Nullable Address monitor,
+            PairTls tls,
+            Duration clientTimeout,
+            UnaryOperator<Peer> routing)
+            throws IOException, InterruptedException {
         tls.check();
         AttachedVolume attached = new AttachedVolume(nodes.getFirst().target().export(), export, tls, clientTimeout);
+        attached.volume.forwarder().routing = routing;
         try {
             if (monitor != null) {
                 Address _ = attached.monitor.listen(monitor, tls.server(monitor));

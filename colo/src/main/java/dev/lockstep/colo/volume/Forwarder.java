@@ -10,6 +10,7 @@ import java.util.Optional;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
+import java.util.function.UnaryOperator;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -43,6 +44,9 @@ public final class Forwarder implements AutoCloseable {
     private volatile @Nullable RemoteRoute route;
     private volatile boolean enabled;
     private volatile boolean closed;
+
+    /// Maps a member's published addresses to those at which this host reaches it. Tests put a lossy link there.
+    volatile UnaryOperator<Peer> routing = UnaryOperator.identity();
 
     /// @param takesPrimaryRole whether the primary is asked to switch over when this host acquires the volume
     Forwarder(String pair, VolumeIdentity identity, Volume volume, PairTls tls, BooleanSupplier takesPrimaryRole) {
@@ -89,6 +93,7 @@ public final class Forwarder implements AutoCloseable {
         return members.stream()
                 .filter(member -> !member.name().equals(volume.host()))
                 .map(member -> Peer.of(member, pair, identity.id(), tls))
+                .map(routing)
                 .toList();
     }
 

@@ -9,6 +9,7 @@ import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
@@ -26,20 +27,31 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.function.UnaryOperator;
 import java.util.zip.CRC32C;
+import org.jspecify.annotations.Nullable;
 
-/// Two real nodes on volatile disks, and two attached hosts behind lossy links, all in this JVM. One thread uses it.
+/// Real nodes on volatile disks, and two attached hosts behind lossy links, all in this JVM. One thread uses it.
 final class Cluster implements AutoCloseable {
-    static final List<String> NODES = List.of("a", "b");
+    enum Protocol {
+        /// Two nodes without an arbiter, which the test promotes.
+        PAIR,
+        /// Three nodes that elect their primary through etcd, and of which one may serve alone.
+        MEMBERS
+    }
+
     static final List<String> ATTACHED = List.of("c", "d");
 
     private static final int SIZE = 1 << 20;
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
+
+    /// The heartbeat timeout of members, which each of their failovers takes.
+    private static final Duration MEMBER_TIMEOUT = Duration.ofSeconds(2);
 
     private final Path directory;
     private final Map<String, VolatileDisk> disks = new HashMap<>();
@@ -47,13 +59,21 @@ final class Cluster implements AutoCloseable {
     private final Map<String, LossyLink> links = new HashMap<>();
     private final List<AttachedVolume> attached = new ArrayList<>();
 
-    Cluster(Path directory) {
+    private final List<String> nodeNames;
+    private final @Nullable EtcdProcess etcd;
+
+    Cluster(Path directory, Protocol protocol) throws IOException {
         this.directory = directory;
+        nodeNames = protocol == Protocol.PAIR ? List.of("a", "b") : List.of("a", "b", "e");
+        etcd = protocol == Protocol.PAIR ? null : new EtcdProcess(directory);
     }
 
-    /// Starts a running pair whose primary is `a`, and the attached hosts.
+    /// Starts all nodes, with `a` as the primary, and the attached hosts.
     void start() throws Exception {
-        for (String host : NODES) {
+        if (etcd != null) {
+            etcd.awaitServing();
+        }
+        for (String host : nodeNames) {
             disks.put(host, new VolatileDisk(path(host + ".raw"), SIZE));
             start(host);
         }
@@ -61,8 +81,17 @@ final class Cluster implements AutoCloseable {
         awaitRunning();
         for (String host : ATTACHED) {
             links.put(host, new LossyLink());
+            Map<Address, Peer> relays = new LinkedHashMap<>();
+            for (String node : nodeNames) {
+                relays.put(socket(node, "monitor"), peer(host, node));
+            }
             attached.add(AttachedVolume.start(
-                    List.of(peer(host, "a"), peer(host, "b")), socket(host, "guest"), null, PairTls.NONE, TIMEOUT));
+                    List.copyOf(relays.values()),
+                    socket(host, "guest"),
+                    null,
+                    PairTls.NONE,
+                    TIMEOUT,
+                    member -> Objects.requireNonNull(relays.get(member.monitor()))));
         }
     }
 
@@ -75,20 +104,40 @@ final class Cluster implements AutoCloseable {
     void start(String host) throws Exception {
         // A node that starts writes its image back.
         disk(host).loseCache(_ -> false);
-        nodes.put(
-                host,
-                ReplicaNode.start(
-                        NodeOptions.builder("vm1", Disks.lone(disk(host).file(), "raw"))
-                                .mode(Mode.SYNC)
-                                .state(path(host + ".state"))
-                                .export(socket(host, "guest"))
-                                .listen(socket(host, "target"))
-                                .monitor(socket(host, "monitor"))
-                                .peer(socket(other(host), "target"), socket(other(host), "monitor"))
-                                .heartbeatTimeout(TIMEOUT)
-                                .ioTimeout(TIMEOUT)
-                                .diskDecorator(disk(host)::decorate)
-                                .build()));
+        NodeOptions.Builder options = NodeOptions.builder(
+                        "vm1", Disks.lone(disk(host).file(), "raw"))
+                .mode(Mode.SYNC)
+                .state(path(host + ".state"))
+                .export(socket(host, "guest"))
+                .listen(socket(host, "target"))
+                .monitor(socket(host, "monitor"))
+                .ioTimeout(TIMEOUT)
+                .diskDecorator(disk(host)::decorate);
+        if (etcd == null) {
+            String other = others(host).getFirst();
+            options.peer(socket(other, "target"), socket(other, "monitor")).heartbeatTimeout(TIMEOUT);
+        } else {
+            options.members(host, nodeNames.stream().map(this::member).toList())
+                    .minReplicas(1)
+                    .arbiter(etcd.options())
+                    .heartbeatTimeout(MEMBER_TIMEOUT);
+        }
+        nodes.put(host, ReplicaNode.start(options.build()));
+    }
+
+    private Member member(String host) {
+        return new Member(
+                host, socket(host, "target").toString(), socket(host, "monitor").toString());
+    }
+
+    /// Replaces a primary that was killed. Members do that themselves.
+    void failOver() throws Exception {
+        if (etcd == null) {
+            ReplicaNode survivor = nodes.values().iterator().next();
+            until(() -> survivor.status().state() == State.DEGRADED);
+            survivor.failover(FailoverTo.LATEST, false);
+        }
+        awaitServing();
     }
 
     void kill(String host) throws IOException {
@@ -110,9 +159,9 @@ final class Cluster implements AutoCloseable {
         }
     }
 
-    /// Starts the node that is down, if there is one, and waits for a running pair.
+    /// Starts the nodes that are down, and waits until all are in sync.
     void awaitRunning() throws Exception {
-        for (String host : NODES) {
+        for (String host : nodeNames) {
             if (!nodes.containsKey(host)) {
                 start(host);
             }
@@ -138,13 +187,18 @@ final class Cluster implements AutoCloseable {
         }
     }
 
-    /// Waits until the pair is running or, if a node is down, until the other one serves alone.
+    /// Waits until a primary serves, and all nodes that are up are in sync.
     void awaitServing() throws Exception {
-        if (isPaired()) {
+        if (isComplete()) {
             awaitRunning();
         } else {
-            until(() -> node(primary()).status().state() == State.DEGRADED
-                    && Boolean.TRUE.equals(health(primary()).canServe()));
+            until(() -> nodes.values().stream()
+                    .map(ReplicaNode::status)
+                    .allMatch(it -> it.role() == Role.PRIMARY
+                            ? it.state() == State.DEGRADED
+                                    && Boolean.TRUE.equals(
+                                            Objects.requireNonNull(it.health()).canServe())
+                            : it.state() == State.RUNNING));
         }
     }
 
@@ -163,24 +217,26 @@ final class Cluster implements AutoCloseable {
                 .until(condition);
     }
 
-    /// Whether both nodes are up.
-    boolean isPaired() {
-        return nodes.size() == NODES.size();
+    /// Whether all nodes are up.
+    private boolean isComplete() {
+        return nodes.size() == nodeNames.size();
     }
 
-    boolean isUp(String host) {
-        return nodes.containsKey(host) || ATTACHED.contains(host);
+    /// Returns the nodes that are up.
+    List<String> nodes() {
+        return nodeNames.stream().filter(nodes::containsKey).toList();
     }
 
     String primary() {
-        return NODES.stream()
-                .filter(host -> isUp(host) && node(host).status().role() == Role.PRIMARY)
+        return nodes().stream()
+                .filter(host -> node(host).status().role() == Role.PRIMARY)
                 .findFirst()
                 .orElseThrow();
     }
 
-    static String other(String node) {
-        return node.equals("a") ? "b" : "a";
+    /// Returns the other nodes, whether they are up or not.
+    List<String> others(String node) {
+        return nodeNames.stream().filter(host -> !host.equals(node)).toList();
     }
 
     ReplicaNode node(String host) {
@@ -214,8 +270,10 @@ final class Cluster implements AutoCloseable {
         for (LossyLink link : links.values()) {
             link.close();
         }
-        for (ReplicaNode node : nodes.values()) {
-            node.crash();
+        try (etcd) {
+            for (ReplicaNode node : nodes.values()) {
+                node.crash();
+            }
         }
     }
 }

@@ -53,6 +53,11 @@ final class VolatileDisk {
         flushed.clear();
     }
 
+    synchronized void truncate() throws IOException {
+        Files.write(file, new byte[0]);
+        flushed.clear();
+    }
+
     /// Sets whether flushes and writes with FUA fail. A failed flush drops the cache.
     synchronized void setWriteBackFails(boolean fails) {
         writeBackFails = fails;

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.volume;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -8,12 +9,14 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.colo.machine.FailoverTo;
-import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.volume.ClientHistory.Connection;
 import dev.lockstep.colo.volume.ClientHistory.Rule;
 import dev.lockstep.colo.volume.ClientHistory.Violation;
+import dev.lockstep.colo.volume.Cluster.Protocol;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -35,7 +38,7 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Runs the clients of real volumes on four hosts through faults, and checks their [ClientHistory].
+/// Runs the clients of real volumes through faults, and checks their [ClientHistory].
 ///
 /// The seed chooses the faults and the requests, but not how the threads interleave.
 @Slow
@@ -57,7 +60,8 @@ class VolumeFaultsTest {
         SOLE_PRIMARY_KILLED,
         PRIMARY_LOSES_POWER,
         SOLE_PRIMARY_LOSES_POWER,
-        BOTH_LOSE_POWER,
+        ALL_LOSE_POWER,
+        PRIMARY_TRUNCATED,
         WRITE_BACK_FAILS,
         SOLE_WRITE_BACK_FAILS;
 
@@ -65,13 +69,13 @@ class VolumeFaultsTest {
             return name().startsWith("SOLE_");
         }
 
-        boolean needsPair() {
+        boolean needsAllNodes() {
             return !needsSolePrimary() && this != MIGRATION && this != LOST_REPLIES && this != PRIMARY_STOPPED;
         }
 
         /// Whether every copy of an unflushed write can be lost. All other faults are invisible to clients.
         boolean losesWrites() {
-            return this == SOLE_PRIMARY_LOSES_POWER || this == BOTH_LOSE_POWER || this == SOLE_WRITE_BACK_FAILS;
+            return this == SOLE_PRIMARY_LOSES_POWER || this == ALL_LOSE_POWER || this == SOLE_WRITE_BACK_FAILS;
         }
     }
 
@@ -90,9 +94,13 @@ class VolumeFaultsTest {
     private volatile boolean busy;
     private Cluster cluster;
 
+    Protocol protocol() {
+        return Protocol.PAIR;
+    }
+
     @BeforeEach
     void startCluster(@TempDir Path directory) throws Exception {
-        cluster = new Cluster(directory);
+        cluster = new Cluster(directory, protocol());
         cluster.start();
     }
 
@@ -138,13 +146,17 @@ class VolumeFaultsTest {
         Connection attached = history.record("c", cluster.connect("c"));
         readers.add(attached);
         Connection owner = moveOwner("b");
-        cluster.kill("a");
-        Cluster.until(() -> cluster.node("b").status().state() == State.DEGRADED);
-        cluster.node("b").failover(FailoverTo.LATEST, false);
+        for (String other : cluster.others("b").reversed()) {
+            cluster.kill(other);
+        }
+        cluster.failOver();
         assertTrue(owner.write(0, true) && attached.read(0));
         cluster.kill("b");
         cluster.start("a");
-        cluster.node("a").failover(FailoverTo.LATEST, true);
+        // A member's first claim only shows it the record that was stored while it was away.
+        await().ignoreException(QmpException.class)
+                .atMost(Duration.ofMinutes(1))
+                .untilAsserted(() -> cluster.node("a").failover(FailoverTo.LATEST, true));
         assertFalse(attached.flush());
     }
 
@@ -186,10 +198,15 @@ class VolumeFaultsTest {
     }
 
     private void prepare(Fault fault) throws Exception {
-        if (fault.needsPair()) {
+        if (fault.needsAllNodes()) {
             cluster.awaitRunning();
-        } else if (fault.needsSolePrimary() && cluster.isPaired()) {
-            kill(Cluster.other(cluster.primary()));
+        } else if (fault.needsSolePrimary()) {
+            String primary = cluster.primary();
+            for (String host : cluster.nodes()) {
+                if (!host.equals(primary)) {
+                    kill(host);
+                }
+            }
             cluster.awaitServing();
         }
         replaceFailedConnections();
@@ -225,7 +242,7 @@ class VolumeFaultsTest {
     }
 
     private Stream<String> hosts() {
-        return Stream.concat(Cluster.NODES.stream(), Cluster.ATTACHED.stream()).filter(cluster::isUp);
+        return Stream.concat(cluster.nodes().stream(), Cluster.ATTACHED.stream());
     }
 
     private List<Connection> connections() {
@@ -341,21 +358,23 @@ class VolumeFaultsTest {
 
     private void inject(Fault fault) throws Exception {
         String primary = cluster.primary();
-        String secondary = Cluster.other(primary);
+        String secondary = cluster.others(primary).getFirst();
         switch (fault) {
             case MIGRATION -> addWriter(anotherHost());
             case LOST_REPLIES -> loseReplies();
             case SWITCHOVER -> cluster.node(primary).switchover();
             case FAILOVER -> {
                 kill(primary);
-                Cluster.until(() -> cluster.node(secondary).status().state() == State.DEGRADED);
-                cluster.node(secondary).failover(FailoverTo.LATEST, false);
+                cluster.failOver();
             }
             case SECONDARY_KILLED -> kill(secondary);
             case PRIMARY_STOPPED -> restart(primary, false);
             case PRIMARY_KILLED, SOLE_PRIMARY_KILLED -> restart(primary, true);
             case PRIMARY_LOSES_POWER, SOLE_PRIMARY_LOSES_POWER -> cutPower(List.of(primary));
-            case BOTH_LOSE_POWER -> cutPower(List.of(primary, secondary));
+            case ALL_LOSE_POWER ->
+                cutPower(Stream.concat(Stream.of(primary), cluster.others(primary).stream())
+                        .toList());
+            case PRIMARY_TRUNCATED -> truncate(primary);
             case WRITE_BACK_FAILS, SOLE_WRITE_BACK_FAILS -> failWriteBack(primary);
         }
     }
@@ -402,9 +421,17 @@ class VolumeFaultsTest {
         cluster.start(host);
     }
 
+    /// Empties the image, and reads from it so that the node notices.
+    private void truncate(String primary) throws IOException {
+        cluster.disk(primary).truncate();
+        Connection bystander = history.record(primary, cluster.connect(primary));
+        assertTrue(bystander.read(BUSY_BLOCKS), log::toString);
+        bystander.device.close();
+    }
+
     /// Fails the flush of a client that has not written, so that the owner gets no error from it.
     private void failWriteBack(String primary) throws Exception {
-        boolean alone = !cluster.isPaired();
+        boolean alone = cluster.nodes().size() == 1;
         cluster.disk(primary).setWriteBackFails(true);
         Connection bystander = history.record(primary, cluster.connect(primary));
         assertEquals(!alone, bystander.flush(), log::toString);
