@@ -4,7 +4,6 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
@@ -26,6 +25,7 @@ import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.TestMethodOrder;
+import org.junit.jupiter.api.condition.EnabledIf;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
@@ -41,7 +41,6 @@ import org.junit.jupiter.api.parallel.Isolated;
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 class SystemIT {
 
-    private static final String PREVIOUS_RELEASE = "6276c36c";
     private static final Guide INSTALL = Guide.read("install");
     private static final Guide HA_VM = Guide.read("ha-vm");
     private static final String PAIR_FILE = "/etc/lockstep/vm1.pair";
@@ -125,12 +124,8 @@ class SystemIT {
 
     @Test
     @Order(2)
+    @EnabledIf(value = "dev.lockstep.it.Lockstep#hasLastRelease", disabledReason = "run git fetch --unshallow")
     void a_pair_of_the_previous_release_is_upgraded_under_its_guest() {
-        assumeTrue(
-                Peer.run("git", "-C", Lockstep.ROOT.toString(), "cat-file", "-e", PREVIOUS_RELEASE)
-                                .exit()
-                        == 0,
-                "this checkout lacks the history; run git fetch --unshallow");
         // The release's program, unit and maintainer scripts, with the Java runtime that has just been built.
         hosts.build("""
             release=$(dirname "$(it/rigs/released %s)")
@@ -143,7 +138,7 @@ class SystemIT {
             cp "$release"/packaging/lockstep@.service old/usr/lib/systemd/system
             cp "$release"/packaging/{postinst,prerm,postrm} old/DEBIAN
             sed -i 's/^Version: .*/Version: 0.1.99/' old/DEBIAN/control
-            dpkg-deb -Znone --root-owner-group -b old old.deb; rm -r old""".formatted(PREVIOUS_RELEASE));
+            dpkg-deb -Znone --root-owner-group -b old old.deb; rm -r old""".formatted(Lockstep.LAST_RELEASE));
         onBoth(host -> host.run("apt-get install -y /share/old.deb"));
         startPlainPair();
         alpha.eventually("lockstep colo failover vm1");
@@ -269,7 +264,6 @@ class SystemIT {
     }
 
     @Test
-    @SoakOnly
     @Order(9)
     void a_reboot_of_its_host_shuts_the_guest_down_and_fences_nothing() {
         CounterGuest before = counters(alpha);
