@@ -1,5 +1,6 @@
 package dev.lockstep.colo.link;
 
+import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import java.util.function.Predicate;
 
@@ -13,4 +14,10 @@ import java.util.function.Predicate;
 public record VolumeIdentity(String id, Predicate<Nonce> ownsHistory) {
     /// The identity of a volume outside a cluster.
     public static final VolumeIdentity NONE = new VolumeIdentity("", _ -> true);
+
+    /// Whether a request may reach the replica. An empty one has no history by which it could reject a join itself.
+    public boolean admits(Message.Request request) {
+        return !(request instanceof Message.Join join)
+                || ownsHistory.test(join.identity().pair());
+    }
 }

@@ -46,11 +46,7 @@ final class PeerRequests implements LinkProtocol.Receiver {
 
     @Override
     public Message.Reply call(Message.Request request) throws IOException, InterruptedException {
-        if (request instanceof Message.Join join
-                && !executor.exports()
-                        .identity()
-                        .ownsHistory()
-                        .test(join.identity().pair())) {
+        if (!executor.exports().identity().admits(request)) {
             throw new QmpException("this replica belongs to another volume with the name '%s'".formatted(options.name));
         }
         Message.Reply reply = actor.call(request);

@@ -12,6 +12,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 
@@ -25,6 +26,7 @@ final class MemberInvariants {
     static final String KEEPS_FLUSHED = "a flushed write is not lost";
 
     static final String NO_OVERWRITE = "no member overwrites a flushed write that only it has";
+    static final String OWN_VOLUME = "no replica follows another volume with the same name";
     static final String ONE_OWNER = "a former owner does not get the volume back";
     static final String SERVES = "the volume serves while enough good copies run";
 
@@ -80,6 +82,9 @@ final class MemberInvariants {
     final List<Ownership> owners = new ArrayList<>();
 
     private int terms;
+
+    /// The ID of the volume, from its first record on.
+    private Optional<Nonce> volume = Optional.empty();
 
     MemberInvariants(MemberWorld world) {
         this.world = world;
@@ -148,8 +153,14 @@ final class MemberInvariants {
         }
     }
 
+    boolean isOwnHistory(Nonce id) {
+        return volume.equals(Optional.of(id));
+    }
+
     /// Called when a member has stored a record.
     void stored(MemberHost host, DurableRecord record) {
+        volume = volume.or(() -> Optional.of(record.identity().pair()));
+        require(isOwnHistory(record.identity().pair()), OWN_VOLUME);
         boolean inSet = world.arbiter
                 .newest()
                 .filter(it -> it.inSync().contains(host.name))

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.machine.members.MemberPeer;
 import dev.lockstep.colo.machine.members.MemberPeer.Stage;
@@ -99,6 +100,12 @@ enum MemberMutant implements Mutation {
                     step,
                     it -> new Action.Store(
                             it.ticket(), it.record(), it.lastSynced(), it.disk(), it.owner(), it.enrolment(), 0));
+        }
+    },
+    KNOWS_ITS_VOLUME_ONLY_BY_NAME(MemberInvariants.OWN_VOLUME) {
+        @Override
+        public VolumeIdentity identity(VolumeIdentity original) {
+            return VolumeIdentity.NONE;
         }
     },
     CONFIRMS_AN_OWNER_THAT_IT_HAS_NOT_STORED(MemberInvariants.ONE_OWNER) {

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.SimulatedDrive.Condition;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -28,6 +29,7 @@ final class MemberScheduler {
         BAD_SECTOR,
         HOST_RESTORE,
         ARBITER_RESTORE,
+        REUSED_NAME,
         FAILED_ACTION,
         MEMBERSHIP,
         MINIMUM,
@@ -229,6 +231,7 @@ final class MemberScheduler {
             }
             case DRIVE -> faults.breakDrive(host);
             case DISK_REPLACEMENT -> replaceDisk(host);
+            case REUSED_NAME -> joinFromDeletedVolume(host);
             case TRUNCATION -> truncate(host);
             case BAD_SECTOR -> host.badSectors.set(world.random.nextInt(Host.BLOCKS));
             case HOST_RESTORE ->
@@ -264,6 +267,31 @@ final class MemberScheduler {
                 }
             }
             default -> throw new IllegalArgumentException(disturbance.name());
+        }
+    }
+
+    /// Delivers the join of a primary that has not learnt of the deletion of an earlier volume with the same name and
+    /// hosts.
+    private void joinFromDeletedVolume(MemberHost host) {
+        if (!host.runs()) {
+            return;
+        }
+        String primary =
+                world.hosts.stream().filter(it -> !it.equals(host)).findFirst().orElseThrow().name;
+        Membership record = Membership.first(
+                primary, world.hosts.stream().map(it -> it.member).toList(), 0);
+        Message.Join join = new Message.Join(
+                world.nonce(),
+                host.up().incarnation,
+                Optional.empty(),
+                SyncMode.FULL,
+                false,
+                Identity.first(world.nonce()).at(host.up().epoch() + 1),
+                Optional.of(new Message.Admission(record, host.name, 0, false, false)));
+        if (world.mutation
+                .identity(new VolumeIdentity("id", world.invariants::isOwnHistory))
+                .admits(join)) {
+            world.post(host, new Event.PeerRequest(world.id(), join));
         }
     }
 

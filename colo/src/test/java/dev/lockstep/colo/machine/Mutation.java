@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.vm.Policy;
 import dev.lockstep.colo.vm.Situation;
@@ -87,6 +88,11 @@ interface Mutation {
     /// Whether a starting node compares the size of its image with the one that it had.
     default boolean noticesTruncation() {
         return true;
+    }
+
+    /// Returns the identity by which a host tells its volume from an earlier one with the same name.
+    default VolumeIdentity identity(VolumeIdentity original) {
+        return original;
     }
 
     /// Whether local I/O has a time-out.
