@@ -74,6 +74,7 @@ class StatusPageIT {
                     {"host": "%1$s", "attention": ["%1$s"], "guests": [{"name": "%1$s", "state": "running", "host": "%1$s"}],
                      "hosts": [{"name": "%1$s", "zone": "%1$s", "online": false, "mode": "drained", "provisionedBytes": 0}],
                      "volumes": [{"name": "%1$s", "health": "rebuilding", "sizeBytes": 1024, "inSync": 2, "replicas": 3,
+                       "scrub": {"ageSeconds": 5, "repairedBytes": 4096, "differingBytes": 8192},
                        "members": [{"host": "%1$s", "state": "syncing", "copiedBytes": 256, "totalBytes": 1024}]}]}
                     """.formatted(MARKUP));
             monitor.register("cluster-status", List.of(), (_, _) -> cluster);
@@ -95,6 +96,8 @@ class StatusPageIT {
                     ">2 of 3<",
                     ">25 %, 256 B of 1 KiB<",
                     ">Guests<",
+                    ">repaired 4 KiB<",
+                    ">differs in 8 KiB<",
                     "JOB_STATUS_CHANGE",
                     "name: &lt;img src=x");
             assertFalse(page.contains("<img src=\"x\""), page);

@@ -26,10 +26,11 @@ final class InPlaceRebuild {
         this.replica = replica;
     }
 
-    /// Deletes the failed replica, if [RebuildRules] allows that now.
+    /// Deletes the failed replica, if [RebuildRules] allows that now. On a full pool that would cure nothing.
     void consider(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
         Duration failing = replica.failingFor();
         if (host.pool().fault() != null
+                || host.pool().roundedFreeBytes() == 0
                 || !RebuildRules.isDue(view, host.name(), volume, failing, rebuilds)
                 || host.pool().find(volume).isEmpty()) {
             return;

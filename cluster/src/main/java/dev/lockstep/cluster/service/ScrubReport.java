@@ -9,6 +9,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.ScrubSchedule;
 import java.io.IOException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -18,7 +19,7 @@ final class ScrubReport {
     private final VolumeRecord volume;
     private final ScrubRecord record;
     private final ScrubSettings settings;
-    private final long nowMs = System.currentTimeMillis();
+    private final long nowMs = Instant.now().toEpochMilli();
 
     ScrubReport(ClusterView view, VolumeRecord volume) {
         this.view = view;

@@ -12,6 +12,7 @@ import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.primary.VerifyRequest;
 import java.io.IOException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -64,7 +65,7 @@ final class Scrubber implements AutoCloseable {
         if (!view.isCurrent() || !host.isMember(view)) {
             return IDLE_INTERVAL;
         }
-        long nowMs = System.currentTimeMillis();
+        long nowMs = Instant.now().toEpochMilli();
         Collection<VolumeRecord> all = view.catalog().volumes().values();
         Map<String, Long> before = seenMs;
         seenMs = all.stream()

@@ -7,6 +7,7 @@ import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.colo.primary.VerifyStep;
 import java.io.IOException;
+import java.time.Instant;
 import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -111,7 +112,7 @@ final class VolumeScrub {
         if (pass.differingBytes() > 0) {
             LOG.error("{}: the replicas differ in {} bytes; see `lockstep volume status`", name, pass.differingBytes());
         }
-        return new ScrubRecord(System.currentTimeMillis(), pass, Pass.NEW);
+        return new ScrubRecord(Instant.now().toEpochMilli(), pass, Pass.NEW);
     }
 
     /// Stores the record if that is due.

@@ -27,9 +27,6 @@ final class FullDisks {
     /// How much of a range is compared at a time.
     private static final int STEP_BYTES = 1 << 20;
 
-    /// How much of a peer's allocation map is requested at once.
-    private static final int QUERY_BYTES = 1 << 30;
-
     private final Gate local;
     private final OutOfSyncTracker outOfSync;
     private final AckPolicy ackPolicy;
@@ -197,16 +194,17 @@ final class FullDisks {
     /// Releases the out-of-sync clusters of a full peer that are holes on the primary. The ascending copy of a resync
     /// might need that space before it reaches them.
     static void releaseHoles(PairDevice pair, ResyncIo io, ClusterBitmap outOfSync) throws BlockException {
+        ExtentCursor peerExtents = new ExtentCursor(io::peerExtents, pair.size());
         for (long first = outOfSync.nextSet(0), last; first < outOfSync.size(); first = outOfSync.nextSet(last)) {
             last = outOfSync.nextClear(first);
             long end = Math.min(pair.size(), last * OutOfSyncTracker.CLUSTER_BYTES);
             for (long at = first * OutOfSyncTracker.CLUSTER_BYTES; at < end; ) {
-                for (Extent theirs : io.peerExtents(at, Math.min(QUERY_BYTES, end - at))) {
-                    if (theirs.kind() == Extent.Kind.DATA) {
-                        releaseHoles(pair, io, theirs);
-                    }
-                    at = theirs.end();
+                Extent theirs = peerExtents.at(at);
+                long length = Math.min(end, theirs.end()) - at;
+                if (theirs.kind() == Extent.Kind.DATA) {
+                    releaseHoles(pair, io, Extent.of(at, length, Extent.Kind.DATA));
                 }
+                at += length;
             }
         }
     }
