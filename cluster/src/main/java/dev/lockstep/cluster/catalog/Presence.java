@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
@@ -7,7 +8,8 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param freeBytes the free space of its pool, to within about 10 %; 0 if it is too full for new replicas
 /// @param poolFault why its pool cannot be used; null if it can
-/// @param failedVolumes the IDs of the volumes whose replica has not been running for `replace-after`
+/// @param failedVolumes the IDs of the volumes whose replica has not been running, has lacked space or has been cut off
+///     from its primary for `replace-after`
 /// @param newerCatalog a version above etcd's if etcd lacks changes that the host has seen; otherwise 0
 /// @param version null if the host's release does not publish it
 ///
@@ -17,13 +19,19 @@ public record Presence(
         @Nullable String poolFault,
         Set<String> failedVolumes,
         long newerCatalog,
-        @Nullable HostVersion version) {
+        @Nullable HostVersion version,
+        Links links) {
     public Presence {
         failedVolumes = Set.copyOf(failedVolumes);
+        links = Objects.requireNonNullElse(links, Links.INTACT);
     }
 
     /// Creates the presence of a host that runs this release.
     public Presence(long freeBytes, @Nullable String poolFault, Set<String> failedVolumes, long newerCatalog) {
-        this(freeBytes, poolFault, failedVolumes, newerCatalog, HostVersion.CURRENT);
+        this(freeBytes, poolFault, failedVolumes, newerCatalog, HostVersion.CURRENT, Links.INTACT);
+    }
+
+    public Presence withLinks(Links next) {
+        return new Presence(freeBytes, poolFault, failedVolumes, newerCatalog, version, next);
     }
 }

@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.Reachability;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
@@ -161,13 +162,22 @@ final class GuestCatalog {
         return edit;
     }
 
+    /// Whether a host is the primary of a volume that it writes to. That guest runs even if the host is isolated, and
+    /// could not start elsewhere.
+    private static boolean servesOwnGuest(ClusterView view, String host) {
+        return view.memberships().values().stream()
+                .anyMatch(it -> it.primary().equals(host) && it.writers().contains(host));
+    }
+
     static GuestRules.Hosts hosts(ClusterView view, String self) {
+        Reachability links = new Reachability(view);
         return new GuestRules.Hosts(
                 self,
                 names(
                         view,
                         host -> host.mode() != HostRecord.Mode.REMOVED
-                                && view.online().containsKey(host.name())),
+                                && view.online().containsKey(host.name())
+                                && (!links.isIsolated(host.name()) || servesOwnGuest(view, host.name()))),
                 names(view, host -> host.mode() != HostRecord.Mode.ACTIVE));
     }
 

@@ -27,10 +27,12 @@ public final class Placement {
     private static final long GOLDEN_RATIO = 0x9e3779b97f4a7c15L;
 
     private final ClusterView view;
+    private final Reachability links;
     private final Map<String, Long> provisionedBytes = new HashMap<>();
 
     public Placement(ClusterView view) {
         this.view = view;
+        links = new Reachability(view);
         for (VolumeRecord volume : view.catalog().volumes().values()) {
             volume.hosts().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
             volume.surplus().forEach(host -> provisionedBytes.merge(host, volume.sizeBytes(), Long::sum));
@@ -52,6 +54,15 @@ public final class Placement {
         }
         if (!view.isWorking(host.name(), volume)) {
             return Optional.of(host.name() + " has a failed pool or replica");
+        }
+        if (links.isIsolated(host.name())) {
+            return Optional.of(host.name() + " is unreachable");
+        }
+        // A new volume needs one host that reaches all others, to become its primary.
+        List<String> sources =
+                view.membership(volume).map(it -> List.of(it.primary())).orElse(volume.hosts());
+        if (!sources.isEmpty() && links.cutFrom(host.name()).containsAll(sources)) {
+            return Optional.of("%s has no link to %s".formatted(host.name(), String.join(" or ", sources)));
         }
         return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes());
     }
@@ -121,6 +132,7 @@ public final class Placement {
     }
 
     /// Returns a new volume with its hosts in the order of their numbers of primaries, so that the roles spread.
+    /// Hosts with broken links come last.
     public VolumeRecord spreadPrimary(VolumeRecord volume) {
         Map<String, Long> primaries = view.catalog().volumes().values().stream()
                 .flatMap(it ->
@@ -131,7 +143,9 @@ public final class Placement {
                                 .stream())
                 .collect(Collectors.groupingBy(host -> host, Collectors.counting()));
         return volume.withHosts(volume.hosts().stream()
-                .sorted(Comparator.comparing(host -> primaries.getOrDefault(host, 0L)))
+                .sorted(Comparator.<String>comparingInt(
+                                host -> links.cutFrom(host).size())
+                        .thenComparing(host -> primaries.getOrDefault(host, 0L)))
                 .toList());
     }
 

@@ -14,6 +14,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Predicate;
 
 /// Computes the next edit of the catalog: it replaces replicas that are gone, and follows the requested numbers.
 ///
@@ -38,9 +39,20 @@ public final class Planner {
 
     /// Returns the next edit, which is empty if there is nothing to do now.
     ///
-    /// @param lost the hosts that have been offline or without a pool for `replace-after`
+    /// @param lost the hosts that have been offline, isolated or without a pool for `replace-after`
     public static CatalogEdit plan(ClusterView view, Set<String> lost) {
         return view.isCurrent() ? new Planner(view, lost).plan() : new CatalogEdit();
+    }
+
+    /// Returns the test for a host that counts as lost if it stays so for `replace-after`.
+    public static Predicate<String> isAway(ClusterView view) {
+        Reachability links = new Reachability(view);
+        return host -> {
+            Presence presence = view.online().get(host);
+            return view.isCurrent()
+                    && !view.isRemoved(host)
+                    && (presence == null || presence.poolFault() != null || links.isIsolated(host));
+        };
     }
 
     private CatalogEdit plan() {

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.plan.Reachability.Cost;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Comparator;
@@ -49,7 +50,7 @@ public final class ReplicaRules {
 
     /// Returns the next step for a host's running replica. There is none unless the view is current.
     ///
-    /// @param lost the hosts that have been offline or without a pool for `replace-after`
+    /// @param lost the hosts that have been offline, isolated or without a pool for `replace-after`
     public static Optional<Step> next(
             ClusterView view, Set<String> lost, String self, VolumeRecord volume, NodeFacts node) {
         if (!view.isCurrent() || volume.origin() != null) {
@@ -76,7 +77,8 @@ public final class ReplicaRules {
                                 .map(Member::name)
                                 .filter(gone.negate())
                                 .count()
-                        < membership.minimum();
+                        < membership.minimum()
+                && !new Reachability(view).isIsolated(self);
     }
 
     private static Optional<Step> removal(ClusterView view, String self, VolumeRecord volume, NodeFacts node) {
@@ -100,15 +102,19 @@ public final class ReplicaRules {
                 || (!node.inSync().contains(host) && membership.members().size() > Membership.MEMBERS_MAX);
     }
 
+    /// Moves the role to the member with the lowest [Reachability.Cost], if this one leaves or has a higher cost.
     private static Optional<Step> switchover(ClusterView view, String self, VolumeRecord volume, NodeFacts node) {
         boolean leaving = isDispensable(view, self, volume, node);
-        if (!leaving && view.mode(self) == HostRecord.Mode.ACTIVE) {
+        if (!leaving && view.mode(self) == HostRecord.Mode.ACTIVE && Reachability.isIntact(view)) {
             return Optional.empty();
         }
-        Predicate<String> active = host -> view.mode(host) == HostRecord.Mode.ACTIVE;
+        Reachability links = new Reachability(view);
+        Cost own = links.costAsPrimary(self, volume);
         return volume.hosts().stream()
-                .filter(host -> !host.equals(self) && node.inSync().contains(host) && (leaving || active.test(host)))
-                .max(Comparator.<String, Boolean>comparing(active::test)
+                .filter(host -> !host.equals(self) && node.inSync().contains(host))
+                .filter(host -> leaving || Cost.ORDER.compare(links.costAsSuccessor(host, volume), own) < 0)
+                .max(Comparator.<String, Cost>comparing(
+                                host -> links.costAsSuccessor(host, volume), Cost.ORDER.reversed())
                         .thenComparing(node.membership().writers()::contains)
                         .thenComparingLong(host -> Placement.scatter(host, volume)))
                 .map(Step.Switchover::new);

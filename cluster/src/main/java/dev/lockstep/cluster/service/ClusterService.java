@@ -98,7 +98,7 @@ public final class ClusterService implements AutoCloseable {
         if (socket != null) {
             Address _ = control.listen(socket);
         }
-        host.start(CATALOG_TIMEOUT);
+        host.start(nodes, CATALOG_TIMEOUT);
         workers.start();
         planning.start();
         creation.start();

@@ -68,7 +68,8 @@ record HostReport(
         volumes.entrySet().stream()
                 .filter(it -> it.getValue().failure() != null)
                 .forEach(it -> failed.add(it.getKey()));
-        return new Presence(presence.freeBytes(), poolFault, failed, presence.newerCatalog());
+        return new Presence(
+                presence.freeBytes(), poolFault, failed, presence.newerCatalog(), presence.version(), presence.links());
     }
 
     /// Returns the report of the replica that is a volume's primary. Of two, the one with the newer record counts.

@@ -8,12 +8,15 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostLease;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.HostVersion;
+import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.colo.node.NodeHost;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -47,6 +50,9 @@ final class LocalHost implements AutoCloseable {
     /// The [System#nanoTime] since which each replica has not been working, by the ID of its volume.
     private final Map<String, Long> failingSince = new ConcurrentHashMap<>();
 
+    /// Null until the start.
+    private volatile @Nullable LinkWatch linkWatch;
+
     /// Connects to etcd, without waiting for it.
     LocalHost(HostConfig config, Pool storage) throws IOException {
         this.config = config;
@@ -61,7 +67,8 @@ final class LocalHost implements AutoCloseable {
     /// forwards requests.
     ///
     /// @param wait how long to wait for the pool, and then for etcd
-    void start(Duration wait) throws InterruptedException {
+    void start(NodeHost nodes, Duration wait) throws InterruptedException {
+        linkWatch = new LinkWatch(config, nodes);
         pool.start(wait);
         store.onChange(joinLoop::wake);
         List.of(joinLoop, leaseLoop).forEach(Loop::start);
@@ -111,7 +118,11 @@ final class LocalHost implements AutoCloseable {
             lease.revoke();
         } else if (store.isConnected()) {
             long newer = stored.follows(catalog) ? 0 : Math.max(catalog.version(), stored.version() + 1);
-            lease.renew(new Presence(pool.roundedFreeBytes(), pool.fault(), failedVolumes(catalog), newer));
+            LinkWatch watch = Objects.requireNonNull(linkWatch);
+            Links links = watch.examine(view);
+            Set<String> failed = new HashSet<>(failedVolumes(catalog));
+            failed.addAll(watch.cutOffVolumes(view));
+            lease.renew(new Presence(pool.roundedFreeBytes(), pool.fault(), failed, newer).withLinks(links));
         }
         return INTERVAL;
     }

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.plan.Planner;
 import java.io.IOException;
 import java.time.Duration;
@@ -43,7 +42,7 @@ final class Planning implements AutoCloseable {
         loop.start();
     }
 
-    /// Returns the hosts that have been offline or without a pool for `replace-after`.
+    /// Returns the hosts that have been offline, isolated or without a pool for `replace-after`.
     Set<String> lost() {
         return lost;
     }
@@ -62,18 +61,13 @@ final class Planning implements AutoCloseable {
     }
 
     private Set<String> stillAway(ClusterView view) {
-        return lost.stream().filter(name -> isAway(view, name)).collect(Collectors.toSet());
-    }
-
-    private static boolean isAway(ClusterView view, String name) {
-        Presence presence = view.online().get(name);
-        return view.isCurrent() && !view.isRemoved(name) && (presence == null || presence.poolFault() != null);
+        return lost.stream().filter(Planner.isAway(view)).collect(Collectors.toSet());
     }
 
     private void timeAbsences(ClusterView view) {
         long now = System.nanoTime();
         view.catalog().hosts().keySet().forEach(name -> awaySince.putIfAbsent(name, now));
-        awaySince.keySet().removeIf(name -> !isAway(view, name));
+        awaySince.keySet().removeIf(Planner.isAway(view).negate());
         Set<String> next = awaySince.entrySet().stream()
                 .filter(away -> TimeUnit.NANOSECONDS.toSeconds(now - away.getValue())
                         >= view.catalog().settings().replaceAfterSeconds())

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -32,6 +33,7 @@ final class StatusBuilder {
     private final Map<String, HostReport> reports;
     private final Address export;
     private final Placement placement;
+    private final Reachability links;
 
     /// @param reports the reports of the hosts that have responded
     /// @param export the address at which this host serves the volumes
@@ -40,6 +42,7 @@ final class StatusBuilder {
         this.reports = reports;
         this.export = export;
         placement = new Placement(view);
+        links = new Reachability(view);
     }
 
     /// Returns the status of the cluster.
@@ -57,6 +60,7 @@ final class StatusBuilder {
                 .forEach((key, reason) -> attention.add(
                         "the catalog key %s is invalid (%s); correct it in etcd".formatted(Names.quote(key), reason)));
         catalog.presentHosts().forEach(host -> attention.addAll(hostNotes(host)));
+        attention.addAll(LinkWatch.notes(view, reports.keySet()));
         attention.addAll(etcdNotes);
         volumes.forEach(volume ->
                 volume.notes().forEach(note -> attention.add("volume %s: %s".formatted(volume.name(), note))));
@@ -121,6 +125,10 @@ final class StatusBuilder {
     private List<String> hostNotes(HostRecord host) {
         HostReport report = reports.get(host.name());
         boolean leased = view.online().containsKey(host.name());
+        if (report == null && !links.links(host.name()).unreachable().isEmpty()) {
+            // It runs, and the notes on the links name it.
+            return List.of();
+        }
         if (report == null) {
             return List.of("host %s is offline; start its service%s".formatted(host.name(), removal(host.name())));
         }
@@ -246,6 +254,7 @@ final class StatusBuilder {
         byHost.forEach((host, report) -> Stream.of(report.failure(), report.obstacle())
                 .filter(Objects::nonNull)
                 .forEach(reason -> notes.add("on %s: %s".formatted(host, reason))));
+        LinkWatch.note(view, links, volume).ifPresent(notes::add);
         ReplicaSpace.volumeNote(volume, reports).ifPresent(notes::add);
         if (view.isCurrent()
                 && volume.origin() == null

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.plan.Step;
 import dev.lockstep.colo.Side;
@@ -188,6 +189,7 @@ final class VolumeWorker {
                 && membership.inSync().contains(host.name())
                 && facts.primary() == membership.primary().equals(host.name())
                 && view.online().containsKey(membership.primary())
+                && new Reachability(view).cutFrom(membership.primary()).isEmpty()
                 && membership.members().size() == volume.hosts().size()
                 && volume.hosts().stream().allMatch(it -> membership.member(it).isPresent());
     }

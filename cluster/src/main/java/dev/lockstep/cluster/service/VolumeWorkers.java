@@ -2,6 +2,7 @@ package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
 import java.io.IOException;
@@ -10,6 +11,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
@@ -67,8 +69,13 @@ final class VolumeWorkers implements AutoCloseable {
         boolean all = before == null
                 || before.isCurrent() != view.isCurrent()
                 || !before.catalog().hosts().equals(catalog.hosts());
+        boolean relinked = before != null && !brokenLinks(before).equals(brokenLinks(view));
         workers.forEach((name, worker) -> {
-            if (all || before == null || deleted.contains(name) || differs(before, view, name)) {
+            if (all
+                    || before == null
+                    || deleted.contains(name)
+                    || differs(before, view, name)
+                    || (relinked && isPrimary(view, name))) {
                 worker.wake();
             } else if (worker.isIdle() && !catalog.volumes().containsKey(name)) {
                 worker.loop().close();
@@ -76,6 +83,19 @@ final class VolumeWorkers implements AutoCloseable {
             }
         });
         return INTERVAL;
+    }
+
+    private static Map<String, Links> brokenLinks(ClusterView view) {
+        return view.online().entrySet().stream()
+                .filter(it -> !it.getValue().links().equals(Links.INTACT))
+                .collect(Collectors.toMap(Map.Entry::getKey, it -> it.getValue().links()));
+    }
+
+    private boolean isPrimary(ClusterView view, String name) {
+        return Optional.ofNullable(view.catalog().volumes().get(name))
+                .flatMap(view::membership)
+                .filter(it -> it.primary().equals(host.name()))
+                .isPresent();
     }
 
     private static boolean differs(ClusterView before, ClusterView now, String name) {

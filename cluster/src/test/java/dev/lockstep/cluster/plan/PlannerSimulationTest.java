@@ -14,6 +14,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -62,6 +63,7 @@ class PlannerSimulationTest {
             disturb(cluster);
             cluster.round();
         }
+        cluster.brokenLinks.clear();
         // Enough hosts remain for five replicas. One that is down stays down, unless it has the only current copy.
         String spare = cluster.anyHost();
         for (String host : cluster.hosts) {
@@ -88,7 +90,10 @@ class PlannerSimulationTest {
         List<VolumeRecord> complete = cluster.catalog.volumes().values().stream()
                 .filter(it -> it.origin() == null)
                 .toList();
-        switch (random.nextInt(12)) {
+        switch (random.nextInt(15)) {
+            case 12 -> breakLink(cluster);
+            case 13 -> cluster.isolate(host);
+            case 14 -> cluster.brokenLinks.clear();
             case 0, 1 -> cluster.stop(host);
             case 2, 3, 4, 5 -> cluster.start(host);
             case 6, 7 -> cluster.create(host, 1, 1 + random.nextInt(VolumeRecord.REPLICAS_MAX));
@@ -122,6 +127,65 @@ class PlannerSimulationTest {
                 }
             }
         }
+    }
+
+    private static void breakLink(SimulatedCluster cluster) {
+        Set<String> ends = Set.copyOf(List.of(cluster.anyHost(), cluster.anyHost()));
+        if (ends.size() == 2) {
+            cluster.brokenLinks.add(ends);
+        }
+    }
+
+    @Test
+    void primaries_move_to_where_their_writers_reach_them_and_stay_there() {
+        int moved = 0;
+        for (int history = 0; history < Rounds.of(10); history++) {
+            SimulatedCluster cluster = new SimulatedCluster(Seeds.get() + history, 6, 0);
+            cluster.create("h000", 12, 3);
+            int _ = cluster.settle(20);
+            Map<String, Membership> before = cluster.view().memberships();
+            for (String id : cluster.volumes.keySet()) {
+                cluster.writers.put(id, cluster.anyHost());
+                cluster.readers.put(id, cluster.anyHost());
+            }
+            setMode(cluster, cluster.anyHost(), HostRecord.Mode.DRAINED);
+            for (int count = 0; count <= history % 4; count++) {
+                breakLink(cluster);
+            }
+
+            int _ = cluster.settle(60);
+
+            for (VolumeRecord volume : cluster.catalog.volumes().values()) {
+                Membership record = Objects.requireNonNull(cluster.nodes(volume).record);
+                String writer = Objects.requireNonNull(cluster.writers.get(volume.id()));
+                assertEquals(
+                        record.inSync().stream()
+                                .anyMatch(host -> volume.hosts().contains(host)
+                                        && cluster.isLinked(record.primary(), host)
+                                        && cluster.isLinked(writer, host)),
+                        cluster.isLinked(writer, record.primary()),
+                        () -> "%s, written on %s, without %s".formatted(record, writer, cluster.brokenLinks));
+                String first = Objects.requireNonNull(before.get(volume.id())).primary();
+                moved += !cluster.isLinked(writer, first) && cluster.isLinked(writer, record.primary()) ? 1 : 0;
+            }
+        }
+        assertTrue(moved > 0, "no writer was cut off");
+    }
+
+    @Test
+    void an_isolated_host_is_replaced_and_one_broken_link_replaces_none() {
+        SimulatedCluster cluster = settled(4, 6);
+        Catalog before = cluster.catalog;
+        cluster.brokenLinks.add(Set.of("h001", "h002"));
+        int _ = cluster.settle(20);
+        cluster.assertConverged();
+        assertEquals(before.volumes(), cluster.catalog.volumes());
+
+        cluster.isolate("h001");
+        int _ = cluster.settle(60);
+        cluster.assertConverged();
+        assertTrue(cluster.catalog.volumes().values().stream()
+                .noneMatch(it -> it.hosts().contains("h001")));
     }
 
     private static void setMode(SimulatedCluster cluster, String host, HostRecord.Mode mode) {

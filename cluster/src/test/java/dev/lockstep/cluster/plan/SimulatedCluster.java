@@ -10,6 +10,7 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.colo.machine.Member;
@@ -17,6 +18,7 @@ import dev.lockstep.colo.machine.Membership;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -44,11 +46,22 @@ final class SimulatedCluster {
     /// Whether views lag, planners compete and misjudge hosts, and replies are lost.
     boolean unreliable = true;
 
+    /// The pairs of hosts that cannot reach each other.
+    final Set<Set<String>> brokenLinks = new HashSet<>();
+
+    /// The host that writes to each volume, and one that reads it, by ID.
+    final Map<String, String> writers = new HashMap<>();
+
+    final Map<String, String> readers = new HashMap<>();
+
     int deletedReplicas;
     int staleEdits;
 
     /// The round in which each host that is down has stopped.
     private final Map<String, Integer> downSince = new TreeMap<>();
+
+    /// The round since which each host has been isolated.
+    private final Map<String, Integer> isolatedSince = new HashMap<>();
 
     private final List<ClusterView> history = new ArrayList<>();
 
@@ -93,15 +106,41 @@ final class SimulatedCluster {
 
     ClusterView view() {
         Map<String, Presence> online = new HashMap<>();
-        hosts.stream().filter(this::isUp).forEach(host -> online.put(host, new Presence(1L << 40, null, Set.of(), 0)));
+        hosts.stream()
+                .filter(this::isUp)
+                .forEach(host -> online.put(host, new Presence(1L << 40, null, Set.of(), 0).withLinks(links(host))));
         Map<String, Membership> memberships = new HashMap<>();
         volumes.forEach((id, volume) -> Optional.ofNullable(volume.record).ifPresent(it -> memberships.put(id, it)));
         return new ClusterView(catalog, online, memberships, null);
     }
 
+    boolean isLinked(String host, String other) {
+        return brokenLinks.isEmpty() || host.equals(other) || !brokenLinks.contains(Set.of(host, other));
+    }
+
+    /// Breaks all links of a host.
+    void isolate(String host) {
+        hosts.stream().filter(it -> !it.equals(host)).forEach(other -> brokenLinks.add(Set.of(host, other)));
+    }
+
+    private Links links(String host) {
+        Set<String> unreachable =
+                hosts.stream().filter(it -> isUp(it) && !isLinked(host, it)).collect(Collectors.toSet());
+        Set<String> used = new HashSet<>(usedOn(host, readers));
+        used.addAll(usedOn(host, writers));
+        return unreachable.isEmpty() ? Links.INTACT : new Links(unreachable, used, usedOn(host, writers));
+    }
+
+    private static Set<String> usedOn(String host, Map<String, String> clients) {
+        return clients.keySet().stream()
+                .filter(id -> host.equals(clients.get(id)))
+                .collect(Collectors.toSet());
+    }
+
     Set<String> lost() {
-        return downSince.keySet().stream()
-                .filter(host -> round - downSince.getOrDefault(host, round) >= REPLACE_AFTER_ROUNDS)
+        return hosts.stream()
+                .filter(host -> round - downSince.getOrDefault(host, isolatedSince.getOrDefault(host, round))
+                        >= REPLACE_AFTER_ROUNDS)
                 .collect(Collectors.toSet());
     }
 
@@ -124,7 +163,7 @@ final class SimulatedCluster {
                 List<String> order = new ArrayList<>(volume.hosts());
                 Collections.shuffle(order, random);
                 edit.put(volume.withHosts(order));
-                volumes.put(id, new SimulatedVolume(this::isUp));
+                volumes.put(id, new SimulatedVolume(this::isUp, this::isLinked));
             }
         }
         catalog = catalog.with(edit);
@@ -140,6 +179,8 @@ final class SimulatedCluster {
         catalog.volumes().values().forEach(volume -> nodes(volume).advance(!unreliable || random.nextBoolean()));
         ClusterView now = view();
         history.add(now);
+        hosts.forEach(host -> isolatedSince.putIfAbsent(host, round));
+        isolatedSince.keySet().removeIf(Planner.isAway(now).and(this::isUp).negate());
         Set<String> lost = lost();
         Map<String, ClusterView> views = new TreeMap<>();
         for (String host : hosts) {
@@ -304,7 +345,7 @@ final class SimulatedCluster {
             assertEquals(
                     wanted,
                     nodes.replicas.keySet().stream()
-                            .filter(host -> isUp(host) && !view.isRemoved(host))
+                            .filter(host -> isUp(host) && !view.isRemoved(host) && !isolatedSince.containsKey(host))
                             .collect(Collectors.toSet()),
                     state);
             assertTrue(wanted.stream().noneMatch(host -> view.mode(host) == HostRecord.Mode.EVACUATED), state);

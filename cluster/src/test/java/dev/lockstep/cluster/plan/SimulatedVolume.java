@@ -11,6 +11,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.function.BiPredicate;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -43,7 +44,10 @@ final class SimulatedVolume {
 
     private final Predicate<String> isUp;
 
-    SimulatedVolume(Predicate<String> isUp) {
+    private final BiPredicate<String, String> isLinked;
+
+    SimulatedVolume(Predicate<String> isUp, BiPredicate<String, String> isLinked) {
+        this.isLinked = isLinked;
         this.isUp = isUp;
     }
 
@@ -99,14 +103,17 @@ final class SimulatedVolume {
         if (record == null) {
             return;
         }
-        List<String> running = names().filter(this::runs).toList();
         replicas.forEach((host, node) -> node.primary &= runs(host));
-        if (!hasPrimary() && running.size() >= record().minimum()) {
-            running.stream().filter(this::isPromotable).findFirst().ifPresent(this::promote);
+        if (!hasPrimary() || linked(record().primary()).size() < record().minimum()) {
+            names().filter(host ->
+                            runs(host) && isPromotable(host) && linked(host).size() >= record().minimum())
+                    .findFirst()
+                    .ifPresent(this::promote);
         }
         if (!hasPrimary()) {
             return;
         }
+        List<String> running = linked(record().primary());
         Set<String> inSync =
                 new TreeSet<>(running.stream().filter(this::isPromotable).toList());
         running.stream()
@@ -129,6 +136,11 @@ final class SimulatedVolume {
             acknowledged++;
             equal.forEach(host -> replica(host).data = acknowledged);
         }
+    }
+
+    /// Returns the running members that a host reaches, including itself.
+    private List<String> linked(String host) {
+        return names().filter(it -> runs(it) && isLinked.test(host, it)).toList();
     }
 
     private Stream<String> names() {

@@ -109,6 +109,9 @@ public final class HostLink {
     /// Why the last exchange has failed; null if it has succeeded, or if no host has answered yet.
     private volatile @Nullable String fault;
 
+    /// Whether the last exchange has failed, even if no host has answered yet.
+    private volatile boolean failing;
+
     /// When the exchange in progress began; empty between exchanges, and until a host has answered.
     private volatile OptionalLong askedNanos = OptionalLong.empty();
 
@@ -148,6 +151,12 @@ public final class HostLink {
         });
         link.hurry();
         return Objects.requireNonNull(added.get());
+    }
+
+    /// Whether this process polls a host, and the last exchange has failed.
+    public static boolean isFailing(Address monitor, PairTls tls) {
+        HostLink link = LINKS.get(new Destination(monitor, tls));
+        return link != null && link.failing;
     }
 
     /// Rejects a host that this process cannot reach at present, so that its volumes do not each try to connect.
@@ -272,6 +281,7 @@ public final class HostLink {
                 }
             }
             answered = true;
+            failing = false;
             fault = null;
             notifyEach(current, poll -> report(poll, begin, partial));
         } catch (SocketTimeoutException e) {
@@ -288,6 +298,7 @@ public final class HostLink {
     }
 
     private void fail(List<Poll> current, IOException cause) {
+        failing = true;
         fault = answered ? String.valueOf(cause.getMessage()) : null;
         notifyEach(current, poll -> poll.listener.failed(cause));
     }

@@ -105,7 +105,7 @@ final class HostedVolume {
             if (node.equals(replica)) {
                 LOG.error("{}: the replica on this host has stopped: {}; requests are forwarded", name, reason);
                 try {
-                    closeReplica(ReplicaNode::close);
+                    closeReplica(ReplicaNode::closeUnbounded);
                 } finally {
                     failure = reason;
                 }

@@ -21,20 +21,17 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.qmp.VolumeSelector;
+import java.io.Closeable;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Queue;
 import java.util.SortedSet;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 
 /// Runs any number of volumes in one process, behind one client socket, one replication listener and one monitor.
 ///
@@ -194,13 +191,13 @@ public final class NodeHost implements AutoCloseable {
     public void stopReplica(String volume) throws IOException {
         HostedVolume entry = volumes.get(volume);
         if (entry != null) {
-            entry.stop(ReplicaNode::close);
+            entry.stop(ReplicaNode::closeUnbounded);
         }
     }
 
     /// Stops the replica of a volume, disconnects its clients, and forgets it. An unknown name is ignored.
     public void detach(String volume) throws IOException {
-        detach(volume, ReplicaNode::close);
+        detach(volume, ReplicaNode::closeUnbounded);
     }
 
     private void detach(String volume, HostedVolume.Ending ending) throws IOException {
@@ -241,6 +238,11 @@ public final class NodeHost implements AutoCloseable {
         return find(volume).map(entry -> entry.volume().clients().count()).orElse(0);
     }
 
+    /// Whether the clients on this host are the ones that write to a volume.
+    public boolean isWriter(String volume) {
+        return find(volume).filter(entry -> entry.volume().volume().isOwner()).isPresent();
+    }
+
     /// Waits until this host has a route to the primary of a volume, and returns whether it has.
     public boolean awaitServing(String volume, Duration timeout) throws InterruptedException {
         Optional<HostedVolume> entry = find(volume);
@@ -279,9 +281,7 @@ public final class NodeHost implements AutoCloseable {
 
     /// Stops without notifying any peer or flushing, as if the process had been killed.
     public void crash() {
-        monitor.close();
-        peers.hangUp();
-        clients.hangUp();
+        hangUp();
         try {
             end(ReplicaNode::crash);
         } catch (IOException _) {
@@ -290,29 +290,34 @@ public final class NodeHost implements AutoCloseable {
     }
 
     /// Stops all replicas at once, and then the listeners. Primaries hand their roles over.
+    ///
+    /// @throws IOException also if no replica has stopped for 30 s, as when the disk hangs
     @Override
     public void close() throws IOException {
-        end(ReplicaNode::close);
+        end(ReplicaNode::closeUnbounded);
     }
 
     private void end(HostedVolume.Ending ending) throws IOException {
         closed = true;
-        Queue<String> failures = new ConcurrentLinkedQueue<>();
-        try (ExecutorService stopping = Executors.newVirtualThreadPerTaskExecutor()) {
-            for (String volume : volumes()) {
-                stopping.execute(() -> {
-                    try {
-                        detach(volume, ending);
-                    } catch (IOException | RuntimeException e) {
-                        failures.add(volume + ": " + e.getMessage());
-                    }
-                });
+        Map<String, Closeable> stops = new TreeMap<>();
+        volumes().forEach(volume -> stops.put(volume, () -> detach(volume, ending)));
+        BoundedStop stop = new BoundedStop(stops, Thread.ofVirtual().factory());
+        try {
+            stop.await(BoundedStop.TIMEOUT_MIN, () -> false);
+        } finally {
+            if (stop.isComplete()) {
+                closeListeners();
+            } else {
+                hangUp();
             }
         }
-        closeListeners();
-        if (!failures.isEmpty()) {
-            throw new IOException(String.join("; ", failures));
-        }
+    }
+
+    /// Ends all connections without waiting for their requests.
+    private void hangUp() {
+        monitor.close();
+        peers.hangUp();
+        clients.hangUp();
     }
 
     private void closeListeners() {

@@ -30,6 +30,7 @@ import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -463,8 +464,20 @@ public final class ReplicaNode implements Side {
         resources.close();
     }
 
+    /// Stops cleanly, or fails after three I/O time-outs and at least 30 s. The commit of a failover is always awaited.
     @Override
     public void close() throws IOException {
+        Duration timeout = Collections.max(List.of(BoundedStop.TIMEOUT_MIN, options.ioTimeout.multipliedBy(3)));
+        new BoundedStop(
+                        Map.of(options.name, this::closeUnbounded),
+                        Thread.ofPlatform().daemon().factory())
+                .await(
+                        timeout,
+                        () -> actor.node().state() == State.FAILING_OVER
+                                && !actor.node().hasMembers());
+    }
+
+    void closeUnbounded() throws IOException {
         closing = true;
         monitor.daemon().quit();
         try (resources) {
