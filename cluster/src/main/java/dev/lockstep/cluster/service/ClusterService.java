@@ -91,7 +91,7 @@ public final class ClusterService implements AutoCloseable {
     private void run() throws IOException, InterruptedException {
         register(new HostCommands(host, peers, workers, guests).commands());
         register(guests.commands());
-        register(List.of(ReplicaSpace.command(host)));
+        register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host)));
         register(new VolumeCommands(host, scrubber, peers, creation).commands());
         register(new RecoveryCommands(host, nodes, peers).commands());
         Address socket = host.config().control();

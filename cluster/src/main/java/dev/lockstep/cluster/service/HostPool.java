@@ -6,6 +6,8 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.colo.machine.Lineage;
+import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Map;
@@ -217,6 +219,14 @@ final class HostPool implements AutoCloseable {
             throw new IOException(HUNG);
         }
         return use(() -> pool.usedBytes(volume), LIST_TIMEOUT);
+    }
+
+    /// Reads the lineage of a replica; empty if there is none, or it is incomplete or has no valid state.
+    Optional<Lineage> lineage(VolumeRecord volume) throws IOException, InterruptedException {
+        Optional<Pool.Replica> replica = find(volume);
+        return replica.isEmpty()
+                ? Optional.empty()
+                : use(() -> StateFile.lineage(replica.get().state()), LIST_TIMEOUT);
     }
 
     boolean isThin(VolumeRecord volume) throws IOException, InterruptedException {

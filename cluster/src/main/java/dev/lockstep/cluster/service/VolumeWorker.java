@@ -252,6 +252,10 @@ final class VolumeWorker {
                             latest, host.name(), volume, primary.get().facts())) {
                 return;
             }
+            // A primary of release ab7866c3 reports neither its copy nor its lineage.
+            if (primary.get().copy() != null) {
+                SurplusCheck.requireCovered(host, peers, volume, recorded.get().primary());
+            }
             LOG.info(
                     "{}: deleting the surplus replica; {} are in sync",
                     name,

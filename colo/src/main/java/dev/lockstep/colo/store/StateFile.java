@@ -8,6 +8,7 @@ import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Enrolment;
+import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
@@ -110,6 +111,17 @@ public final class StateFile implements AutoCloseable {
     /// Returns the file of the write-intent bitmap that belongs to a state file.
     public static Path bitmap(Path path) {
         return path.resolveSibling(path.getFileName() + ".regions");
+    }
+
+    /// Reads the lineage of a complete disk from a state file, which may be in use; empty if it cannot be read.
+    public static Optional<Lineage> lineage(Path path) {
+        try {
+            return newest(path)
+                    .filter(slot -> slot.record().isShared())
+                    .map(slot -> Lineage.of(slot.record(), slot.stamp()));
+        } catch (IOException _) {
+            return Optional.empty();
+        }
     }
 
     /// Returns the record that was last read or stored.

@@ -5,7 +5,6 @@ import static dev.lockstep.colo.machine.Invariants.require;
 import dev.lockstep.colo.machine.MemberWorkload.Outcome;
 import dev.lockstep.colo.machine.MemberWorkload.Request;
 import dev.lockstep.colo.machine.core.NodeState;
-import dev.lockstep.colo.machine.core.Stamps;
 import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.HashMap;
@@ -178,7 +177,7 @@ final class MemberInvariants {
                         || !holder.hasCopy()
                         || world.hosts.stream()
                                 .filter(it -> it.hasCopy() && !holds(it, write.request))
-                                .allMatch(it -> Stamps.isBehind(it.storedStamp, holder.storedStamp));
+                                .allMatch(it -> Lineage.isBehind(it.storedStamp, holder.storedStamp));
             }
         }
     }

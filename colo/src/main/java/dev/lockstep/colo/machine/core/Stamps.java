@@ -34,11 +34,6 @@ public final class Stamps {
 
     private Stamps() {}
 
-    /// Whether a disk has missed writes that another has. A stamp of 0 proves nothing.
-    public static boolean isBehind(long stamp, long other) {
-        return stamp != 0 && other > stamp + 1;
-    }
-
     /// Returns the stamp in a node's answer; 0 if it has none.
     public static long of(Message.Known known) {
         return known.details().map(it -> it.stamp().orElse(0)).orElse(0L);

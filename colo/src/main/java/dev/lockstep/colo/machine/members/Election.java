@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
@@ -255,7 +256,7 @@ final class Election {
                 .flatMap(name -> Stream.ofNullable(responders.get(name)))
                 .filter(it -> Recency.hasCopy(it) && !Recency.isOlder(t.node, it))
                 .filter(it -> responders.values().stream()
-                        .noneMatch(third -> Stamps.isBehind(Stamps.of(it), Stamps.of(third))))
+                        .noneMatch(third -> Lineage.isBehind(Stamps.of(it), Stamps.of(third))))
                 .anyMatch(it -> Recency.isPreferred(t.node, it));
     }
 

@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Mode;
@@ -106,7 +107,7 @@ final class MemberSession {
         boolean current = sameVolume
                 && t.membership().inSync().contains(member.name)
                 && !Recency.isOlder(t.node, known)
-                && !Stamps.isBehind(t.node.stamp, Stamps.of(known));
+                && !Lineage.isBehind(t.node.stamp, Stamps.of(known));
         boolean survivor = current && details.upToDate();
         boolean restarted = current && !survivor && Recency.hasCopy(known) && Stamps.areStoredBy(known);
         if (restarted

@@ -4,6 +4,7 @@ import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
@@ -170,7 +171,7 @@ public final class MemberTransition extends Transition<MemberState> {
     /// Records in the new generation the stamp at which it begins.
     @Override
     public Identity branch(Nonce drawn) {
-        return super.branch(Recency.withStamp(drawn, node.stamp));
+        return super.branch(Lineage.withStamp(drawn, node.stamp));
     }
 
     /// Returns this node's history under a new generation that overrules the newer writes of other members.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine.pair;
 
+import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
@@ -22,7 +23,7 @@ final class CrashRecovery {
 
     /// Whether this node's disk and state file are from an earlier time of the session that the peer has followed.
     static boolean wasRestored(PairTransition t, Message.Known peer) {
-        return Stamps.isBehind(t.node.stamp, Stamps.of(peer)) && isFollowedBy(t, peer);
+        return Lineage.isBehind(t.node.stamp, Stamps.of(peer)) && isFollowedBy(t, peer);
     }
 
     /// Whether the peer is the secondary of this node's last session, and has not stored that it is outdated.

@@ -7,6 +7,7 @@ import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.JoinDecision;
+import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.ModeChoice;
@@ -207,8 +208,8 @@ final class Joining {
         if (!known.sameDisk()
                 || t.node.lastSynced.isEmpty()
                 || known.record().isEmpty()
-                || Stamps.isBehind(Stamps.of(known), t.node.stamp)
-                || Stamps.isBehind(t.node.stamp, Stamps.of(known))) {
+                || Lineage.isBehind(Stamps.of(known), t.node.stamp)
+                || Lineage.isBehind(t.node.stamp, Stamps.of(known))) {
             return false;
         }
         DurableRecord theirs = known.record().get();
