@@ -148,7 +148,7 @@ class ClusterUpgradeIT {
             monitor = 127.0.0.1:%4$d
             tls-psk = %5$s
             etcd = etcd://127.0.0.1:%6$d
-            heartbeat-timeout = 20
+            heartbeat-timeout = 8
             """.formatted(
                         host, directory.resolve(host), Ports.free(), Ports.free(), key, etcd.port()));
     }
