@@ -78,6 +78,13 @@ class ClusterDamageIT {
                 cluster.awaitVolume("a", "vm2", it -> it.health() == VolumeStatus.Health.UNAVAILABLE);
                 assertWritten(disk, 1);
             }
+            cluster.awaitAttention("a", "volume recover vm2");
+            VolumeStatus _ = cluster.on("a").recover("vm2", Objects.requireNonNull(lone.primary()), true);
+            cluster.awaitVolume("a", "vm2", VolumeStatus::settled);
+            try (RemoteDevice disk = cluster.open("a", "vm2")) {
+                assertWritten(disk, 1);
+                write(disk, 2);
+            }
         }
     }
 

@@ -93,7 +93,7 @@ public final class ClusterService implements AutoCloseable {
         register(guests.commands());
         register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host)));
         register(new VolumeCommands(host, scrubber, peers, creation).commands());
-        register(new RecoveryCommands(host, nodes, peers).commands());
+        register(new RecoveryCommands(host, nodes, peers, workers).commands());
         Address socket = host.config().control();
         if (socket != null) {
             Address _ = control.listen(socket);

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.node.NodeHost;
@@ -19,6 +20,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 
 /// The commands that show the copies of a volume, and make it serve from the one that an operator chooses.
 final class RecoveryCommands {
@@ -59,11 +61,13 @@ final class RecoveryCommands {
     private final LocalHost host;
     private final NodeHost nodes;
     private final Peers peers;
+    private final VolumeWorkers workers;
 
-    RecoveryCommands(LocalHost host, NodeHost nodes, Peers peers) {
+    RecoveryCommands(LocalHost host, NodeHost nodes, Peers peers, VolumeWorkers workers) {
         this.host = host;
         this.nodes = nodes;
         this.peers = peers;
+        this.workers = workers;
     }
 
     List<Command<?>> commands() {
@@ -182,6 +186,30 @@ final class RecoveryCommands {
         }
     }
 
+    private static boolean hasFailedDisk(ReplicaNode node) {
+        return node.copyStatus().filter(it -> it.disk() == DiskState.FAILED).isPresent();
+    }
+
+    /// Restarts a primary whose image was damaged while it ran. It accepts no writes until the image is opened again.
+    private ReplicaNode restart(String name) throws IOException, InterruptedException {
+        try {
+            nodes.stopReplica(name);
+        } catch (IOException _) {
+            // A damaged image cannot be flushed, and is closed nevertheless.
+        }
+        workers.wake(name);
+        for (long deadline = System.nanoTime() + TIMEOUT.toNanos(); System.nanoTime() - deadline < 0; ) {
+            Thread.sleep(POLL_INTERVAL);
+            Optional<ReplicaNode> node =
+                    nodes.replica(name).filter(it -> it.membership().isPresent());
+            if (node.isPresent()) {
+                return node.get();
+            }
+        }
+        throw new IOException(
+                "its damaged replica does not start again; see `lockstep volume status %s`".formatted(name));
+    }
+
     /// Repeating it has no further effect.
     private void promote(Promote request) throws IOException, InterruptedException {
         VolumeRecord volume = VolumeCommands.find(host.store().view(), request.name());
@@ -190,6 +218,9 @@ final class RecoveryCommands {
                 .filter(it ->
                         volume.id().equals(request.id()) && it.membership().isPresent())
                 .orElseThrow(() -> new IOException("no replica with data of that volume is running"));
+        if (request.force() && node.status().role() == Role.PRIMARY && hasFailedDisk(node)) {
+            node = restart(request.name());
+        }
         if (node.status().role() != Role.PRIMARY) {
             Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, request.force());
         } else if (request.force()) {

@@ -104,6 +104,11 @@ final class VolumeWorkers implements AutoCloseable {
                 || (volume != null && !now.membership(volume).equals(before.membership(volume)));
     }
 
+    /// Makes the worker of a volume look at its replica now.
+    void wake(String name) {
+        Optional.ofNullable(workers.get(name)).ifPresent(VolumeWorker::wake);
+    }
+
     /// Waits until this host serves a volume with at least this size, and returns whether it does.
     boolean awaitServing(String name, String id, long minBytes) throws InterruptedException {
         long deadline = System.nanoTime() + SERVING_TIMEOUT.toNanos();
