@@ -177,6 +177,30 @@ class ClusterRecoveryIT {
     }
 
     @Test
+    void all_pools_are_moved_to_new_disks_at_once() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            List<String> hosts = create(cluster, 3);
+            for (String options : List.of("-r", "-a")) {
+                if (options.equals("-a")) {
+                    cluster.crash("a", "b", "c");
+                } else {
+                    for (String host : hosts.reversed()) {
+                        cluster.stop(host);
+                    }
+                }
+                for (String host : hosts) {
+                    Path old = Files.move(cluster.pool(host), directory.resolve(host + options));
+                    Peer.run("cp", options, old.toString(), cluster.pool(host).toString())
+                            .expectSuccess();
+                }
+                start(cluster, "a", "b", "c");
+                VolumeStatus _ = cluster.awaitVolume("a", "vm1", VolumeStatus::settled);
+                assertServes(cluster, "a", 1);
+            }
+        }
+    }
+
+    @Test
     void a_missing_pool_is_named_and_a_replaced_image_serves_only_by_force() throws Exception {
         try (TestCluster cluster = new TestCluster(directory, "a")) {
             List<String> _ = create(cluster, 1);

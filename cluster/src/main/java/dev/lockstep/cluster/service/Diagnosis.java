@@ -244,7 +244,10 @@ final class Diagnosis {
             if (copy.obstacle() != null) {
                 causes.add(copy.obstacle());
             } else if (copy.data() != Data.CURRENT) {
-                causes.add("the copy on %s is %s".formatted(copy.host(), copy.data()));
+                // A secondary learns of a change of the record about a second later.
+                boolean doubtful =
+                        copy.data() == Data.OUTDATED && !unconfirming().isEmpty();
+                causes.add("the copy on %s %s %s".formatted(copy.host(), doubtful ? "may be" : "is", copy.data()));
             }
         }
         if (isRecordLost()) {

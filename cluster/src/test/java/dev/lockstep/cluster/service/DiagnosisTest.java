@@ -102,7 +102,7 @@ class DiagnosisTest {
         run("b", copy(DiskState.CONSISTENT, false, 3));
         run("c", copy(DiskState.CONSISTENT, false, 3));
         String text = explain(record(4, Set.copyOf(HOSTS)));
-        assertTrue(text.contains("on c is outdated; etcd has lost its membership record"), text);
+        assertTrue(text.contains("on c may be outdated; etcd has lost its membership record"), text);
         assertTrue(text.endsWith("--from b --force`, which may lose the writes that only a may have"), text);
     }
 

@@ -10,6 +10,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.BasicFileAttributes;
 import java.nio.file.attribute.FileTime;
+import java.time.Instant;
+import java.time.format.DateTimeParseException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -95,7 +97,7 @@ public final class DiskMarks {
         return file != null && Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
     }
 
-    private static boolean hasBirthTime(Path path) throws IOException {
+    static boolean hasBirthTime(Path path) throws IOException {
         BasicFileAttributes attributes = Files.readAttributes(path.normalize(), BasicFileAttributes.class);
         return !attributes.creationTime().equals(attributes.lastModifiedTime());
     }
@@ -184,6 +186,32 @@ public final class DiskMarks {
                                 recorded.get(index).orElseThrow(),
                                 sizes.get(index)))
                 .findFirst();
+    }
+
+    /// Whether every disk is a complete copy of the file that a lock file describes.
+    boolean areCopies(Relocation relocation, List<String> lockFile, List<OptionalLong> recorded, List<Long> sizes)
+            throws IOException {
+        for (int index = 0; index < disks.size(); index++) {
+            Path file = disks.get(index).disk().file();
+            FileTime modified = disks.get(index).modified();
+            String start = STOPPED + index + " ";
+            Optional<String> stopped =
+                    lockFile.stream().filter(line -> line.startsWith(start)).findFirst();
+            try {
+                if (file == null
+                        || modified == null
+                        || sizes.get(index) < recorded.get(index).orElse(Long.MAX_VALUE)
+                        || !relocation.isComplete(
+                                file,
+                                modified.toInstant(),
+                                stopped.map(line -> Instant.parse(line.substring(line.lastIndexOf(' ') + 1))))) {
+                    return false;
+                }
+            } catch (DateTimeParseException _) {
+                return false;
+            }
+        }
+        return true;
     }
 
     /// Compares the disks with the lines of a lock file.

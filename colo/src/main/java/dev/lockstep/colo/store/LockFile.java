@@ -42,6 +42,7 @@ final class LockFile implements AutoCloseable {
     private final Path path;
     private final FileChannel channel;
     private final Supplier<List<Long>> sizes;
+    private final Relocation relocation;
     private DiskMarks marks;
     private String text = "";
 
@@ -50,8 +51,9 @@ final class LockFile implements AutoCloseable {
 
     private boolean knowsSizes = true;
 
-    private LockFile(Path path, FileChannel channel, DiskMarks marks, Supplier<List<Long>> sizes) {
+    private LockFile(Path path, FileChannel channel, DiskMarks marks, Supplier<List<Long>> sizes) throws IOException {
         this.path = path;
+        relocation = new Relocation(path);
         this.channel = channel;
         this.marks = marks;
         this.sizes = sizes;
@@ -111,7 +113,8 @@ final class LockFile implements AutoCloseable {
     ///
     /// @param bitmapBytes the size of the only disk according to its write-intent bitmap, which counts if an
     ///     earlier release has recorded none here
-    DiskIdentity compare(OptionalLong bitmapBytes) throws IOException {
+    /// @param mayMove whether to accept disks that were copied together with this file, as a member does
+    DiskIdentity compare(OptionalLong bitmapBytes, boolean mayMove) throws IOException {
         List<String> lines = text.lines().toList();
         List<OptionalLong> recorded = marks.recordedSizes(lines, bitmapBytes);
         Optional<String> truncation = marks.findTruncation(lines, recorded, sizes.get());
@@ -127,7 +130,21 @@ final class LockFile implements AutoCloseable {
             return DiskIdentity.CHANGED;
         }
         DiskIdentity identity = marks.compare(lines, sizes.get());
+        if (identity == DiskIdentity.CHANGED
+                && mayMove
+                && relocation.hasMoved(lines)
+                && marks.areCopies(relocation, lines, recorded, sizes.get())) {
+            LOG.info("{} has been moved together with its state file", marks);
+            claim();
+            return DiskIdentity.SAME;
+        }
         if (identity == DiskIdentity.CHANGED) {
+            // A later move must not make the replacement pass for a copy.
+            rewrite(text.substring(Math.min(NOTE.length(), text.length()))
+                    .lines()
+                    .filter(line -> !Relocation.isLine(line))
+                    .map(line -> line + "\n")
+                    .collect(Collectors.joining()));
             LOG.warn(
                     "{} is not the disk that the state file {} describes: it was replaced, or modified while this node was stopped",
                     marks,
@@ -174,8 +191,8 @@ final class LockFile implements AutoCloseable {
                 .filter(line -> !DiskMarks.isSize(line))
                 .map(line -> line + "\n")
                 .collect(Collectors.joining());
-        if (!described.equals(NOTE + marks.text())) {
-            rewrite(marks.text() + marks.sizeLines(List.of(), sizes.get()));
+        if (!described.equals(NOTE + marks.text() + relocation.line())) {
+            rewrite(marks.text() + relocation.line() + marks.sizeLines(List.of(), sizes.get()));
         }
         damage = Optional.empty();
         knowsSizes = true;

@@ -94,7 +94,9 @@ public final class StateFile implements AutoCloseable {
             Optional<Slot> newest = newest(path);
             DiskIdentity identity = newest.isEmpty()
                     ? DiskIdentity.SAME
-                    : lockFile.compare(WriteIntentFile.recordedDiskBytes(bitmap(path)));
+                    : lockFile.compare(
+                            WriteIntentFile.recordedDiskBytes(bitmap(path)),
+                            newest.get().enrolment().isPresent());
             StateFile file = new StateFile(
                     path, lockFile, identity, identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
             file.modifiedMillis = marks.modifiedMillis();
