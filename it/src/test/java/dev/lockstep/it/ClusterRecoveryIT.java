@@ -4,6 +4,7 @@ import static dev.lockstep.it.TestCluster.SIZE;
 import static dev.lockstep.it.TestCluster.assertRejected;
 import static dev.lockstep.it.TestCluster.assertWritten;
 import static dev.lockstep.it.TestCluster.write;
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
@@ -19,8 +20,10 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.time.Duration;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Objects;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -150,6 +153,73 @@ class ClusterRecoveryIT {
                 assertEquals(ByteBuffer.allocate(4096), discarded.clear());
             }
         }
+    }
+
+    @Test
+    void either_copy_is_kept_after_a_restored_host_has_served_alone() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            List<String> volumes = List.of("vm1", "vm2");
+            for (String volume : volumes) {
+                VolumeStatus _ = cluster.on("a").create(volume, SIZE, 2);
+            }
+            Path snapshot = directory.resolve("snapshot");
+            cutPower(cluster);
+            Peer.run("cp", "-a", cluster.pool("a").toString(), snapshot.toString())
+                    .expectSuccess();
+            start(cluster, "a", "b");
+            for (String volume : volumes) {
+                VolumeStatus _ = cluster.awaitVolume("b", volume, VolumeStatus::settled);
+                long before = stampOfB(cluster, volume);
+                try (RemoteDevice disk = cluster.open("b", volume)) {
+                    write(disk, 2);
+                }
+                await().atMost(Duration.ofMinutes(1)).until(() -> stampOfB(cluster, volume) > before + 2);
+            }
+            cutPower(cluster);
+            Files.move(cluster.pool("a"), directory.resolve("replaced"));
+            Files.move(snapshot, cluster.pool("a"));
+            start(cluster, "a");
+            for (String volume : volumes) {
+                await().atMost(Duration.ofMinutes(1))
+                        .ignoreExceptions()
+                        .until(() -> cluster.on("a").recover(volume, "a", false) != null);
+                try (RemoteDevice disk = cluster.open("a", volume)) {
+                    write(disk, 3);
+                }
+            }
+            start(cluster, "b");
+
+            for (int kept = 0; kept < 2; kept++) {
+                String volume = volumes.get(kept);
+                VolumeStatus split =
+                        cluster.awaitVolume("a", volume, it -> commands(it).size() == 2);
+                assertRejected("pass --force", () -> cluster.on("a").recover(volume, "b", false));
+                String _ = lockstep(cluster, "a", commands(split).get(kept));
+                VolumeStatus _ = cluster.awaitVolume("a", volume, VolumeStatus::settled);
+                try (RemoteDevice disk = cluster.open("b", volume)) {
+                    assertWritten(disk, kept == 0 ? 3 : 2);
+                }
+            }
+        }
+    }
+
+    /// Kills both hosts so that both stay in the in-sync set.
+    private static void cutPower(TestCluster cluster) {
+        cluster.etcd.close();
+        cluster.crash("a", "b");
+        cluster.etcd.restart();
+    }
+
+    private static long stampOfB(TestCluster cluster, String volume) throws Exception {
+        return Objects.requireNonNull(
+                cluster.on("b").copies(volume).copies().getLast().stamp());
+    }
+
+    private static List<String> commands(VolumeStatus status) {
+        return COMMAND.matcher(String.join(" ", status.notes()))
+                .results()
+                .map(it -> it.group(1))
+                .toList();
     }
 
     @Test

@@ -25,6 +25,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// The state of a member.
 ///
@@ -178,8 +179,17 @@ public final class MemberState extends NodeState {
                 diskIdentity == DiskIdentity.CHANGED,
                 restarted || lostUnflushedWrites,
                 role == Role.SECONDARY && peer.connected,
-                Sweep.last(this) + 1,
-                List.of()));
+                stamp,
+                lacksWritesOf().toList()));
+    }
+
+    private Stream<String> lacksWritesOf() {
+        if (role == Role.SECONDARY) {
+            return membership.flatMap(_ -> Election.newerMember(this, tickedNanos)).stream();
+        }
+        return members.values().stream()
+                .filter(it -> it.error.equals(Optional.of(MemberStatus.DIVERGED)))
+                .map(it -> it.name);
     }
 
     @Override
