@@ -105,9 +105,15 @@ final class Diagnosis {
         return switch (facts.disk()) {
             case FAILED -> Data.DAMAGED;
             case INCONSISTENT -> Data.INCONSISTENT;
-            case OUTDATED -> outsideSet(host);
+            case OUTDATED -> isInSet(host) && !knowsRecord(host) ? Data.CURRENT : outsideSet(host);
             case CONSISTENT, UP_TO_DATE -> isInSet(host) ? Data.CURRENT : outsideSet(host);
         };
+    }
+
+    private boolean knowsRecord(String host) {
+        return Optional.ofNullable(nodes.get(host))
+                .map(node -> node.facts().membership())
+                .equals(record);
     }
 
     private Data outsideSet(String host) {

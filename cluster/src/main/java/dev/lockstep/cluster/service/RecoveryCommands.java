@@ -27,8 +27,8 @@ final class RecoveryCommands {
     private static final Duration TIMEOUT = Duration.ofSeconds(90);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
 
-    /// A node rejects a promotion if the membership record changes at the same time, or has just been found missing.
-    private static final int REJECTIONS_MAX = 5;
+    /// A node rejects a promotion until it has read the newest membership record, or has found it missing.
+    private static final int REJECTIONS_MAX = 15;
 
     private record Named(@Argument("The volume's name.") String name) {}
 

@@ -163,6 +163,9 @@ final class Election {
         }
         if (!isInSet(t.node) && (t.node.state == State.DEGRADED || t.node.state == State.WAITING) && t.node.isIdle()) {
             t.degradeTo(State.STALE, "the primary has continued without this member");
+        } else if (t.node.state == State.STALE && t.node.isIdle() && isInSet(t.node) && hasFlushedWrites(t.node)) {
+            // The session ended before this node had read the record that added it to the set.
+            t.become(State.DEGRADED, "the membership record has this member in sync");
         }
         for (MemberPeer member : t.node.members.values()) {
             if (member.probe.call() == 0 && t.nanos - member.probe.triedNanos() >= probeNanos(t, member)) {
