@@ -87,7 +87,7 @@ public final class CatalogStore implements AutoCloseable {
     public CatalogStore(ArbiterOptions options, String host) throws IOException {
         this.host = host;
         etcd = new Etcd(options, REQUEST_TIMEOUT);
-        view = new ClusterView(Catalog.EMPTY, Map.of(), Map.of(), CONNECTING);
+        view = new ClusterView(Catalog.EMPTY, Map.of(), Map.of(), Map.of(), CONNECTING);
         mirror = new EtcdMirror(etcd, ROOT, new Follower());
     }
 

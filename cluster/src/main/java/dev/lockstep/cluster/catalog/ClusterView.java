@@ -21,15 +21,6 @@ public record ClusterView(
         Map<String, Membership> memberships,
         Map<String, ScrubRecord> scrubs,
         @Nullable String fault) {
-    /// Creates a view in which no volume has been scrubbed.
-    public ClusterView(
-            Catalog catalog,
-            Map<String, Presence> online,
-            Map<String, Membership> memberships,
-            @Nullable String fault) {
-        this(catalog, online, memberships, Map.of(), fault);
-    }
-
     /// Whether etcd is available and has the newest catalog.
     public boolean isCurrent() {
         return fault == null;

@@ -60,7 +60,7 @@ record HostReport(
         view.online()
                 .forEach((host, presence) -> Optional.ofNullable(reports.get(host))
                         .ifPresent(report -> online.put(host, report.amend(presence))));
-        return new ClusterView(view.catalog(), online, view.memberships(), view.fault());
+        return new ClusterView(view.catalog(), online, view.memberships(), view.scrubs(), view.fault());
     }
 
     private Presence amend(Presence presence) {

@@ -184,7 +184,12 @@ final class LocalHost implements AutoCloseable {
     /// Returns a view with the membership records that have arrived since, so that a record which a member has just
     /// reported does not look like one that etcd has lost.
     ClusterView withNewestRecords(ClusterView view) {
-        return new ClusterView(view.catalog(), view.online(), store.view().memberships(), view.fault());
+        return new ClusterView(
+                view.catalog(),
+                view.online(),
+                store.view().memberships(),
+                store.view().scrubs(),
+                view.fault());
     }
 
     interface Operation {

@@ -26,7 +26,7 @@ class CatalogFormatTest {
     }
 
     private static ClusterView view(Catalog catalog, Map<String, Presence> online) {
-        return new ClusterView(catalog, online, Map.of(), null);
+        return new ClusterView(catalog, online, Map.of(), Map.of(), null);
     }
 
     private static Catalog register(Catalog catalog, String host, Map<String, Presence> online) {

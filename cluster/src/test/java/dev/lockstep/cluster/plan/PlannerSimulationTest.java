@@ -267,8 +267,8 @@ class PlannerSimulationTest {
     void a_view_that_is_not_current_changes_nothing() {
         SimulatedCluster cluster = settled(4, 3);
         ClusterView view = cluster.view();
-        ClusterView outdated =
-                new ClusterView(view.catalog(), view.online(), view.memberships(), "etcd is unavailable");
+        ClusterView outdated = new ClusterView(
+                view.catalog(), view.online(), view.memberships(), view.scrubs(), "etcd is unavailable");
         assertFalse(Planner.plan(view, Set.of("h000")).changes().isEmpty());
         assertTrue(Planner.plan(outdated, Set.of("h000")).changes().isEmpty());
     }
@@ -291,8 +291,8 @@ class PlannerSimulationTest {
                 .with(new CatalogEdit()
                         .put(new HostRecord("h002", "", added.listen(), added.monitor(), 0, HostRecord.Mode.ACTIVE)));
 
-        Catalog next =
-                catalog.with(Planner.plan(new ClusterView(catalog, online, view.memberships(), null), Set.of("h000")));
+        Catalog next = catalog.with(Planner.plan(
+                new ClusterView(catalog, online, view.memberships(), view.scrubs(), null), Set.of("h000")));
 
         assertEquals(
                 Set.of("h001", "h002"),
@@ -329,7 +329,8 @@ class PlannerSimulationTest {
                 .orElseThrow();
         VolumeRecord leaving = before.withHosts(List.of(later)).withHosts(before.hosts());
         ClusterView view = cluster.view();
-        ClusterView restored = new ClusterView(view.catalog(), view.online(), view.memberships(), "etcd has lost data");
+        ClusterView restored =
+                new ClusterView(view.catalog(), view.online(), view.memberships(), view.scrubs(), "etcd has lost data");
         assertTrue(ReplicaRules.runsReplica(restored, later, leaving, true));
         assertFalse(ReplicaRules.runsReplica(restored, later, leaving, false));
         assertFalse(ReplicaRules.runsReplica(view, later, leaving, true));

@@ -111,7 +111,7 @@ final class SimulatedCluster {
                 .forEach(host -> online.put(host, new Presence(1L << 40, null, Set.of(), 0).withLinks(links(host))));
         Map<String, Membership> memberships = new HashMap<>();
         volumes.forEach((id, volume) -> Optional.ofNullable(volume.record).ifPresent(it -> memberships.put(id, it)));
-        return new ClusterView(catalog, online, memberships, null);
+        return new ClusterView(catalog, online, memberships, Map.of(), null);
     }
 
     boolean isLinked(String host, String other) {
@@ -224,8 +224,8 @@ final class SimulatedCluster {
         if (unreliable && random.nextInt(3) == 0) {
             // A planner that has lost its lease: its leases and records are old, and it takes a running host for lost.
             ClusterView old = Objects.requireNonNull(views.get(anyHost()));
-            CatalogEdit edit =
-                    Planner.plan(new ClusterView(catalog, old.online(), old.memberships(), null), Set.of(anyHost()));
+            CatalogEdit edit = Planner.plan(
+                    new ClusterView(catalog, old.online(), old.memberships(), old.scrubs(), null), Set.of(anyHost()));
             staleEdits += edit.changes().isEmpty() ? 0 : 1;
             catalog = catalog.with(edit);
         } else {

@@ -56,7 +56,7 @@ class DiagnosisTest {
     private String explain(Membership stored) {
         CatalogEdit edit = new CatalogEdit().put(VOLUME);
         HOSTS.forEach(it -> edit.put(new HostRecord(it, "", it + ":1", it + ":2", 0, HostRecord.Mode.ACTIVE)));
-        ClusterView view = new ClusterView(Catalog.EMPTY.with(edit), leases, Map.of("m", stored), null);
+        ClusterView view = new ClusterView(Catalog.EMPTY.with(edit), leases, Map.of("m", stored), Map.of(), null);
         return new Diagnosis(view, VOLUME, reports).explain(null);
     }
 

@@ -30,8 +30,8 @@ class StatusBuilderTest {
         NodeFacts facts = new NodeFacts(true, record(5, "a", Set.of("a", "b")), Set.of("a"), 512);
         HostReport.VolumeReport replica = new HostReport.VolumeReport(
                 0, null, null, new HostReport.NodeReport(facts, false, null, Map.of(), null));
-        ClusterView view =
-                new ClusterView(Catalog.EMPTY.with(new CatalogEdit().put(VOLUME)), Map.of(), Map.of("m", stored), null);
+        ClusterView view = new ClusterView(
+                Catalog.EMPTY.with(new CatalogEdit().put(VOLUME)), Map.of(), Map.of("m", stored), Map.of(), null);
         HostReport report = new HostReport(0, 0, null, Map.of("01", replica), List.of());
         return new StatusBuilder(view, Map.of("a", report), Address.parse("a:3")).volume(VOLUME);
     }
