@@ -24,6 +24,7 @@ import java.time.Duration;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -159,34 +160,7 @@ class ClusterRecoveryIT {
     void either_copy_is_kept_after_a_restored_host_has_served_alone() throws Exception {
         try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
             List<String> volumes = List.of("vm1", "vm2");
-            for (String volume : volumes) {
-                VolumeStatus _ = cluster.on("a").create(volume, SIZE, 2);
-            }
-            Path snapshot = directory.resolve("snapshot");
-            cutPower(cluster);
-            Peer.run("cp", "-a", cluster.pool("a").toString(), snapshot.toString())
-                    .expectSuccess();
-            start(cluster, "a", "b");
-            for (String volume : volumes) {
-                VolumeStatus _ = cluster.awaitVolume("b", volume, VolumeStatus::settled);
-                long before = stampOfB(cluster, volume);
-                try (RemoteDevice disk = cluster.open("b", volume)) {
-                    write(disk, 2);
-                }
-                await().atMost(Duration.ofMinutes(1)).until(() -> stampOfB(cluster, volume) > before + 2);
-            }
-            cutPower(cluster);
-            Files.move(cluster.pool("a"), directory.resolve("replaced"));
-            Files.move(snapshot, cluster.pool("a"));
-            start(cluster, "a");
-            for (String volume : volumes) {
-                await().atMost(Duration.ofMinutes(1))
-                        .ignoreExceptions()
-                        .until(() -> cluster.on("a").recover(volume, "a", false) != null);
-                try (RemoteDevice disk = cluster.open("a", volume)) {
-                    write(disk, 3);
-                }
-            }
+            serveFromSnapshotOfA(cluster, volumes);
             start(cluster, "b");
 
             for (int kept = 0; kept < 2; kept++) {
@@ -199,6 +173,52 @@ class ClusterRecoveryIT {
                 try (RemoteDevice disk = cluster.open("b", volume)) {
                     assertWritten(disk, kept == 0 ? 3 : 2);
                 }
+            }
+        }
+    }
+
+    @Test
+    void a_replaced_host_keeps_its_replica_if_a_restored_one_has_served_meanwhile() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+            serveFromSnapshotOfA(cluster, List.of("vm1"));
+            cluster.join(cluster.configure("c", 0, "key", cluster.etcd.arbiterOptions()));
+            cluster.on("a").setReplaceAfter(Duration.ofSeconds(1));
+            VolumeStatus _ = cluster.awaitVolume("a", "vm1", it -> it.inSync() == 2);
+
+            ClusterService _ = cluster.start("b");
+
+            cluster.awaitAttention("a", "the surplus replica has writes that the volume lacks");
+            assertEquals(Set.of("a", "b", "c"), cluster.stored("vm1"));
+        }
+    }
+
+    /// Creates volumes on a and b. Block 2 is then only on b, which is down, and a has written block 3 alone.
+    private void serveFromSnapshotOfA(TestCluster cluster, List<String> volumes) throws Exception {
+        for (String volume : volumes) {
+            VolumeStatus _ = cluster.on("a").create(volume, SIZE, 2);
+        }
+        Path snapshot = directory.resolve("snapshot");
+        cutPower(cluster);
+        Peer.run("cp", "-a", cluster.pool("a").toString(), snapshot.toString()).expectSuccess();
+        start(cluster, "a", "b");
+        for (String volume : volumes) {
+            VolumeStatus _ = cluster.awaitVolume("b", volume, VolumeStatus::settled);
+            long before = stampOfB(cluster, volume);
+            try (RemoteDevice disk = cluster.open("b", volume)) {
+                write(disk, 2);
+            }
+            await().atMost(Duration.ofMinutes(1)).until(() -> stampOfB(cluster, volume) > before + 2);
+        }
+        cutPower(cluster);
+        Files.move(cluster.pool("a"), directory.resolve("replaced"));
+        Files.move(snapshot, cluster.pool("a"));
+        start(cluster, "a");
+        for (String volume : volumes) {
+            await().atMost(Duration.ofMinutes(1))
+                    .ignoreExceptions()
+                    .until(() -> cluster.on("a").recover(volume, "a", false) != null);
+            try (RemoteDevice disk = cluster.open("a", volume)) {
+                write(disk, 3);
             }
         }
     }

@@ -230,4 +230,9 @@ final class MemberHost extends Host {
                 && !truncated
                 && stored.filter(it -> it.standing() != Standing.INCONSISTENT).isPresent();
     }
+
+    /// Whether a stop waits for the primary.
+    boolean isStopping() {
+        return orders.values().stream().anyMatch(Order.Quit.class::isInstance);
+    }
 }

@@ -320,7 +320,7 @@ final class MemberWorld extends World<MemberHost> {
                     .max(Comparator.comparingLong(Membership::version))
                     .ifPresent(this::forceIfEveryCopyIsLost);
         }
-        return isInSync() && hosts.stream().allMatch(host -> host.pending.isEmpty());
+        return isInSync() && hosts.stream().allMatch(host -> host.pending.isEmpty() && !host.isStopping());
     }
 
     /// Does what the status advises when the members cannot decide by themselves after a restore.

@@ -92,7 +92,7 @@ final class MembershipUpdates {
                 && !seen.inSync().containsAll(t.membership().inSync())) {
             // A restore of etcd could make the removed members promotable again.
             Stamps.expedite(t);
-            if (seen.inSync().size() == 1) {
+            if (seen.inSync().size() == 1 && t.node.members.values().stream().noneMatch(it -> it.required)) {
                 Stamps.leaveAllBehind(t);
             }
         }
