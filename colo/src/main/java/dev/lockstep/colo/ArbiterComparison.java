@@ -164,7 +164,7 @@ public final class ArbiterComparison {
     }
 
     /// Forgets the primaries' stores, because the operator confirms that no primary is running.
-    void override() {
+    public void override() {
         received.clear();
         withheld = null;
     }

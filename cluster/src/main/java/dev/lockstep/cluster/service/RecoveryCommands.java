@@ -214,7 +214,7 @@ final class RecoveryCommands {
     private void promote(Promote request) throws IOException, InterruptedException {
         VolumeRecord volume = VolumeCommands.find(host.store().view(), request.name());
         // The promotion of a replica without a membership record would found a new, empty volume.
-        ReplicaNode node = nodes.replica(request.name())
+        ReplicaNode node = nodes.replica(volume.selector())
                 .filter(it ->
                         volume.id().equals(request.id()) && it.membership().isPresent())
                 .orElseThrow(() -> new IOException("no replica with data of that volume is running"));
@@ -222,6 +222,8 @@ final class RecoveryCommands {
             node = restart(request.name());
         }
         if (node.status().role() != Role.PRIMARY) {
+            // The command has checked the catalog in this etcd, which may have replaced that of the lost primary.
+            nodes.trustArbiter(volume.selector());
             Side.FailoverOutcome _ = node.failover(FailoverTo.LATEST, request.force());
         } else if (request.force()) {
             node.resync(true);

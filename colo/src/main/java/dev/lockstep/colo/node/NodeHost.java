@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.ArbiterComparison;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
@@ -226,6 +227,11 @@ public final class NodeHost implements AutoCloseable {
     /// Returns the replica of a volume on this host.
     public Optional<ReplicaNode> replica(String volume) {
         return find(volume).flatMap(HostedVolume::replica);
+    }
+
+    /// Lets the replica of a volume claim the role in the present etcd, even if its last primary used another.
+    public void trustArbiter(String volume) {
+        replica(volume).flatMap(ReplicaNode::arbiterComparison).ifPresent(ArbiterComparison::override);
     }
 
     /// Returns why the replica of a volume has stopped by itself, until another has started.

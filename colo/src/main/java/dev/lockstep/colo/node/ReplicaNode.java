@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.ArbiterComparison;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
@@ -152,6 +153,10 @@ public final class ReplicaNode implements Side {
         actor.start();
         executor.awaitReady();
         executor.reporter().enableHooks();
+    }
+
+    Optional<ArbiterComparison> arbiterComparison() {
+        return actor.arbiterComparison();
     }
 
     ColoMonitor monitor() {
