@@ -304,39 +304,7 @@ public final class ReplicaNode implements Side {
 
     private void switchover(Optional<String> wanted) throws QmpException {
         awaitRunningPair();
-        String fault = actor.arbiterFault();
-        if (fault != null && actor.node().role() == Role.PRIMARY) {
-            throw new QmpException("the peer could not take over: " + fault);
-        }
-        PrimaryExecutor primary = executor.path().primary();
-        Optional<String> successor = successor(actor.node(), wanted);
-        try {
-            if (primary != null && options.settings.negotiates() && successor.isPresent()) {
-                executor.peer().announceSwitchover(successor.get());
-                primary.flushAhead();
-            }
-            actor.order(new Order.Switchover(actor.node().hasMembers() ? wanted.or(() -> successor) : wanted));
-        } catch (InterruptedException _) {
-            Thread.currentThread().interrupt();
-            throw new QmpException("interrupted while waiting for the switchover");
-        } finally {
-            if (primary != null) {
-                primary.unthrottle();
-            }
-        }
-        boolean _ = actor.await(
-                node -> node.state() == State.RUNNING
-                        || wanted.filter(_ -> node.role() == Role.PRIMARY).isPresent(),
-                options.ioTimeout.toNanos());
-    }
-
-    /// Returns a peer that is in sync, and is the wanted one if there is one.
-    private static Optional<String> successor(ReplicaState node, Optional<String> wanted) {
-        return node.sessions().entrySet().stream()
-                .filter(it -> node.isInSync(it.getKey())
-                        && wanted.orElse(it.getValue()).equals(it.getValue()))
-                .map(Map.Entry::getValue)
-                .findFirst();
+        NodeSwitchover.run(options, executor, wanted);
     }
 
     /// Returns the newest membership record that this node has seen; empty for a pair.
