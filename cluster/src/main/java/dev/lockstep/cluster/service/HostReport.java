@@ -53,8 +53,7 @@ record HostReport(
     record Progress(long copiedBytes, long totalBytes) {}
 
     /// Returns a view in which only the hosts that have responded are online, with the faults that they have reported.
-    /// A
-    /// lease outlasts a crash by seconds, and shows a failed replica only after `replace-after`.
+    /// A lease outlasts a crash by seconds, and shows a failed replica only after `replace-after`.
     static ClusterView confirm(ClusterView view, Map<String, HostReport> reports) {
         Map<String, Presence> online = new HashMap<>();
         view.online()

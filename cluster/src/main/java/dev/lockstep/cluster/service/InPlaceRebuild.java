@@ -10,8 +10,7 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Deletes this host's replica of a volume if it keeps failing and no other host can take it. The worker then creates
-/// an
-/// empty one, which the primary resynchronises. Used only by the volume's worker.
+/// an empty one, which the primary resynchronises. Used only by the volume's worker.
 final class InPlaceRebuild {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 

@@ -11,8 +11,7 @@ import java.time.Duration;
 import java.util.Optional;
 
 /// Keeps a surplus replica that has writes which the volume lacks. That happens if its host was replaced while the
-/// volume
-/// served from a restored snapshot.
+/// volume served from a restored snapshot.
 final class SurplusCheck {
     private static final String COMMAND = "x-host-lineage";
     private static final Duration TIMEOUT = Duration.ofSeconds(10);

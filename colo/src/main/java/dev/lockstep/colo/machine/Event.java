@@ -117,8 +117,7 @@ public sealed interface Event {
     record DiskFailed(String reason, boolean flush) implements Event {}
 
     /// The local disk lacks data that it had: it was truncated or replaced, for example. The machine treats it as
-    /// failed, and
-    /// starts no [Action.TestDisk] until it has stored the disk as [DiskIdentity#CHANGED].
+    /// failed, and starts no [Action.TestDisk] until it has stored the disk as [DiskIdentity#CHANGED].
     record DiskDamaged(String reason) implements Event {}
 
     /// The resync of a session has reached the end of the disk.

@@ -25,11 +25,10 @@ import org.jspecify.annotations.Nullable;
 
 /// The facts by which a node recognises its disks, as lines of its lock file.
 ///
-/// A file is recognised by its inode number and its time of birth, and a block device by its serial number.
-/// Device numbers are ignored, because they may change at a reboot. When a node stops, it also records each
-/// file's modification time, which shows a change of content in place. A disk never shrinks, so one that is smaller
-/// than
-/// its recorded size is damaged.
+/// A file is recognised by its inode number and its time of birth, and a block device by its serial number. Device
+/// numbers are ignored, because they may change at a reboot. When a node stops, it also records each file's
+/// modification time, which shows a change of content in place. A disk never shrinks, so one that is smaller than its
+/// recorded size is damaged.
 ///
 /// @hidden
 public final class DiskMarks {

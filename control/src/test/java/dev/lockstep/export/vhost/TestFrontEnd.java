@@ -117,8 +117,7 @@ public final class TestFrontEnd implements AutoCloseable {
     }
 
     /// Disconnects without stopping the queues, as a migration does while the server is down. The rings stay as a
-    /// killed
-    /// server would leave them.
+    /// killed server would leave them.
     public void migrateWithoutServer() {
         leaveHost();
     }

@@ -54,8 +54,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     public Optional<DiskFailure> diskFailure = Optional.empty();
 
     /// Whether the disk is damaged, and the node has not yet stored that as an idle secondary. A primary that keeps its
-    /// role
-    /// keeps this too.
+    /// role keeps this too.
     public boolean damaged;
 
     /// Whether an earlier process, or an earlier role, left the record open, so that the writes in flight

@@ -109,8 +109,7 @@ public final class SecondarySession {
     }
 
     /// Handles a clock event, a heartbeat or the loss of the link, and returns why the primary is no longer connected
-    /// if
-    /// the event shows that. The session stays open.
+    /// if the event shows that. The session stays open.
     public static Optional<String> watch(Transition<?> t, Event event) {
         if (event instanceof Event.Heard(Nonce session) && t.peer.session.equals(Optional.of(session))) {
             t.heard();

@@ -53,8 +53,7 @@ final class Conversion {
     }
 
     /// Handles the events of a conversion on a pair's node. Returns the step that continues, which is a member's once
-    /// the node
-    /// has become one; empty if the event is for the pair.
+    /// the node has become one; empty if the event is for the pair.
     static Optional<Transition<?>> handle(PairTransition t, Event event) {
         boolean idleSecondary = t.node.isIdle() && t.node.role == Role.SECONDARY;
         if (event instanceof Event.MembershipRead(Optional<Membership> stored)) {

@@ -42,8 +42,7 @@ public final class MemberTransition extends Transition<MemberState> {
     }
 
     /// Adopts the first record of an idle node that was a pair's. The pair's bitmap does not follow the members' rule,
-    /// so
-    /// everything is marked. A primary's session continues as that of the other member.
+    /// so everything is marked. A primary's session continues as that of the other member.
     public void adoptFirst(Membership first) {
         MembershipUpdates.adopt(this, first);
         if (node.role == Role.PRIMARY) {

@@ -98,8 +98,7 @@ public final class PairTransition extends Transition<PairState> {
     }
 
     /// Begins a marked generation when a primary's disk works again. A session that began while the write-back failed
-    /// has an
-    /// unmarked one, so it ends.
+    /// has an unmarked one, so it ends.
     @Override
     public void proceed(Event event) {
         if (!(event instanceof Event.Clock)
@@ -137,8 +136,7 @@ public final class PairTransition extends Transition<PairState> {
     }
 
     /// Hands the role over if the secondary has every acknowledged write, and returns whether it has. That also holds
-    /// while
-    /// the primary stores the clean end of the session for a switchover or a resize, and neither node serves.
+    /// while the primary stores the clean end of the session for a switchover or a resize, and neither node serves.
     private boolean handsOver(String reason) {
         boolean possible = node.hasSuccessor()
                 || (node.operation instanceof PairOperation.Leaving leaving
