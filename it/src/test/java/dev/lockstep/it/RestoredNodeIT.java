@@ -151,6 +151,20 @@ class RestoredNodeIT {
         }
     }
 
+    @Test
+    void nothing_is_compared_after_a_clean_restart() throws Exception {
+        found("a", "b", "c");
+        for (String name : List.of("c", "a", "b")) {
+            Objects.requireNonNull(nodes.remove(name)).close();
+        }
+        readsSlowly = true;
+
+        start("a", "b", "c");
+
+        await().atMost(TIMEOUT)
+                .until(() -> members.stream().allMatch(it -> node(it).status().state() == State.RUNNING));
+    }
+
     private void found(String... names) throws Exception {
         members = List.of(names);
         for (String name : members.isEmpty() ? List.of("a", "b") : members) {

@@ -78,6 +78,6 @@ public sealed interface Order {
     /// Stops the node cleanly.
     ///
     /// @param latestNanos until when the secondary of a running pair waits for its primary to stop too,
-    ///     which avoids a resync
+    ///     which avoids a resync. A member waits until then for its marks to be cleared
     record Quit(long latestNanos) implements Order {}
 }

@@ -11,6 +11,7 @@ import java.util.Optional;
 /// @param owner the volume's owner when the record was stored
 /// @param stamp the last stamp, or 0 if there is none; see [Message.Stamp]
 /// @param modifiedMillis when the disk was last written, by the clock of its host; 0 if that is unknown
+/// @param storedMillis when the record was stored, by the same clock
 /// @param id identifies the node for the life of its state file
 /// @hidden
 public record StoredState(
@@ -22,6 +23,7 @@ public record StoredState(
         Optional<Enrolment> enrolment,
         long stamp,
         long modifiedMillis,
+        long storedMillis,
         Optional<Nonce> id) {
     /// Creates the state of a pair's node as an earlier release has stored it.
     public StoredState(
@@ -30,7 +32,7 @@ public record StoredState(
             Optional<Nonce> lastSynced,
             long markedBytes,
             Optional<Ownership> owner) {
-        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, Optional.empty());
+        this(record, disk, lastSynced, markedBytes, owner, Optional.empty(), 0, 0, 0, Optional.empty());
     }
 
     /// Creates the state of a volume that has no owner.

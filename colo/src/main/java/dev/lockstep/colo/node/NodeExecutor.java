@@ -133,6 +133,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
                 stateFile.enrolment(),
                 stateFile.stamp(),
                 stateFile.modifiedMillis(),
+                stateFile.storedMillis(),
                 Optional.of(stateFile.nodeId()));
         StartDecision decision = StartDecision.decide(stored, options.role, options.force);
         if (decision instanceof StartDecision.Refuse(String reason)) {

@@ -151,6 +151,12 @@ public final class StateFile implements AutoCloseable {
         return modifiedMillis;
     }
 
+    /// Returns when the last record was stored; 0 if there is none.
+    public long storedMillis() {
+        return Math.max(
+                slot(path, 0).toFile().lastModified(), slot(path, 1).toFile().lastModified());
+    }
+
     /// Returns the ID of the node, which is drawn once and stored with every record.
     public Nonce nodeId() {
         return nodeId;

@@ -28,6 +28,7 @@ abstract class Host {
     Optional<Ownership> storedOwner = Optional.empty();
 
     long storedStamp;
+    long storedMillis;
 
     /// The baseline of the write-intent bitmap.
     Optional<Nonce> lastSynced = Optional.empty();
@@ -102,6 +103,7 @@ abstract class Host {
                 enrolment,
                 storedStamp,
                 modifiedMillis,
+                storedMillis,
                 Optional.of(new Nonce(1, name.charAt(0))));
     }
 

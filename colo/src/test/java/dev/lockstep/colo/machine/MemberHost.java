@@ -205,6 +205,7 @@ final class MemberHost extends Host {
         Optional<Ownership> owner = storedOwner;
         long stamp = storedStamp;
         long modified = modifiedMillis;
+        long recorded = storedMillis;
         boolean damaged = diskReplaced || truncated;
         return () -> {
             world.trace(() -> name + " is restored from a snapshot");
@@ -212,6 +213,7 @@ final class MemberHost extends Host {
             storedOwner = owner;
             storedStamp = stamp;
             modifiedMillis = modified;
+            storedMillis = recorded;
             diskReplaced = damaged;
             truncated = false;
             good = false;

@@ -66,6 +66,26 @@ enum MemberScenario {
         }
     },
 
+    /// All hosts lose power, and the repair of one file system changes a block without changing the image's size.
+    IMAGE_IS_CHANGED_AFTER_A_CRASH {
+        @Override
+        void run(MemberWorld world) {
+            int members = world.any(List.of(2, 3, 5));
+            world.found(members, 0);
+            writeAndFlush(world, 1);
+            // Only a change that comes too late for a client's write is found outside the marks, or among two members.
+            boolean late = members == 2 || world.chance(50);
+            if (late) {
+                world.clearMarks();
+            }
+            world.hosts.forEach(it -> world.crash(it, /* power= */ true));
+            world.advanceClock(late ? 30_000 : 1_000);
+            world.any(world.members()).write(1, 0);
+            world.awaitWrite(0, RECOVERY_MILLIS, MemberInvariants.SERVES);
+            world.recover();
+        }
+    },
+
     /// All hosts lose power, and the new primary is lost while it compares the disks.
     PRIMARY_IS_LOST_AFTER_ALL_RESTART {
         @Override

@@ -38,6 +38,9 @@ final class Election {
     /// How long the answer of a member counts.
     private static final long ANSWER_NANOS = Timing.RETRY_NANOS;
 
+    /// For how long the modification times of the other members can outvote that of one member.
+    private static final long VOTE_NANOS = 4 * Timing.REJOIN_NANOS;
+
     private Election() {}
 
     /// Whether a member's disk has every write that it completed in its last session or term.
@@ -255,12 +258,15 @@ final class Election {
 
     /// Whether another member of the set can claim the role, and may have writes that this one has lost.
     private static boolean yieldsTo(MemberTransition t, Map<String, Message.Known> responders) {
-        return t.membership().inSync().stream()
+        List<Message.Known> rivals = t.membership().inSync().stream()
                 .flatMap(name -> Stream.ofNullable(responders.get(name)))
                 .filter(it -> Recency.hasCopy(it) && !Recency.isOlder(t.node, it))
                 .filter(it -> responders.values().stream()
                         .noneMatch(third -> Lineage.isBehind(Stamps.of(it), Stamps.of(third))))
-                .anyMatch(it -> Recency.isPreferred(t.node, it));
+                .toList();
+        // Members that cannot reach each other count different votes, and could yield to each other indefinitely.
+        boolean votes = t.silentNanos() < t.settings.heartbeatTimeoutNanos() + VOTE_NANOS;
+        return Recency.isAnyPreferred(t.node, rivals, votes);
     }
 
     /// Returns for how long the primary must have been silent.

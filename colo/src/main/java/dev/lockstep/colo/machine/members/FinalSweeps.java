@@ -4,10 +4,8 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
-import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.Requester;
 import java.util.List;
-import java.util.Optional;
 import java.util.stream.Stream;
 
 /// Clears the marks of the idle regions before a member stops, so that nothing is compared after a clean restart.
@@ -17,12 +15,9 @@ import java.util.stream.Stream;
 /// @param left primary: the sweeps that have yet to begin
 /// @param waiting primary: the calls of the members that wait for the sweeps
 /// @param call secondary: its request to the primary, until that is answered
-/// @param deadlineNanos until when this node's own stop waits; empty if it is not stopping
-record FinalSweeps(int left, List<Long> waiting, long call, Optional<Long> deadlineNanos) {
-    static final FinalSweeps NONE = new FinalSweeps(0, List.of(), 0, Optional.empty());
-
-    /// The longest delay of a stop.
-    private static final long DELAY_NANOS = 2 * Timing.RETRY_NANOS;
+/// @param stopping whether this node's own stop has asked for the sweeps
+record FinalSweeps(int left, List<Long> waiting, long call, boolean stopping) {
+    static final FinalSweeps NONE = new FinalSweeps(0, List.of(), 0, false);
 
     /// Returns whether the stop of an idle node waits for sweeps. The first call starts them.
     static boolean delays(MemberTransition t, Order.Quit order) {
@@ -32,17 +27,15 @@ record FinalSweeps(int left, List<Long> waiting, long call, Optional<Long> deadl
                 || !(isPrimary ? Sweep.isPossible(t) : t.node.inSync() && t.peer.connected)) {
             return false;
         }
-        if (now.deadlineNanos.isPresent()) {
-            return now.deadlineNanos.get() - t.nanos > 0
-                    && (isPrimary ? now.left > 0 || !Sweep.hasEnded(t) : now.call != 0);
+        if (now.stopping) {
+            return isPrimary ? (now.left > 0 || !Sweep.hasEnded(t)) : now.call != 0;
         }
         if (t.node.sweepsLeft == 0) {
             return false;
         }
         long call =
                 isPrimary ? 0 : t.send(t.membership().primary(), new Message.Stopping(t.peer.session.orElseThrow()));
-        t.node.finalSweeps =
-                new FinalSweeps(isPrimary ? now.started() : 0, now.waiting, call, Optional.of(t.nanos + DELAY_NANOS));
+        t.node.finalSweeps = new FinalSweeps(isPrimary ? now.started() : 0, now.waiting, call, true);
         return true;
     }
 
@@ -58,14 +51,14 @@ record FinalSweeps(int left, List<Long> waiting, long call, Optional<Long> deadl
                 now.started(),
                 Stream.concat(now.waiting.stream(), Stream.of(call)).toList(),
                 0,
-                now.deadlineNanos);
+                now.stopping);
     }
 
     /// Handles the primary's answer on a secondary, and returns whether the event was that.
     static boolean handle(MemberTransition t, Event event) {
         FinalSweeps now = t.node.finalSweeps;
         if (event.ends(now.call)) {
-            t.node.finalSweeps = new FinalSweeps(now.left, now.waiting, 0, now.deadlineNanos);
+            t.node.finalSweeps = new FinalSweeps(now.left, now.waiting, 0, now.stopping);
         }
         return event.ends(now.call);
     }
@@ -80,7 +73,7 @@ record FinalSweeps(int left, List<Long> waiting, long call, Optional<Long> deadl
             end(t);
         } else if (Sweep.hasEnded(t)) {
             Sweep.beginIfReady(t);
-            t.node.finalSweeps = new FinalSweeps(now.left - 1, now.waiting, 0, now.deadlineNanos);
+            t.node.finalSweeps = new FinalSweeps(now.left - 1, now.waiting, 0, now.stopping);
         }
     }
 
@@ -88,6 +81,6 @@ record FinalSweeps(int left, List<Long> waiting, long call, Optional<Long> deadl
     static void end(MemberTransition t) {
         FinalSweeps now = t.node.finalSweeps;
         now.waiting.forEach(call -> t.accept(new Requester.Peer(call)));
-        t.node.finalSweeps = new FinalSweeps(0, List.of(), 0, now.deadlineNanos);
+        t.node.finalSweeps = new FinalSweeps(0, List.of(), 0, now.stopping);
     }
 }

@@ -70,7 +70,9 @@ public final class MemberState extends NodeState {
                 decision instanceof StartDecision.Follow follow ? follow.state() : State.WAITING,
                 stored,
                 nanos);
-        modifiedMillis = stored.modifiedMillis();
+        boolean tampered = Recency.mayBeTampered(stored);
+        modifiedMillis = tampered ? Recency.SUSPECT : stored.modifiedMillis();
+        lastSynced = lastSynced.filter(_ -> !tampered);
         membership = stored.enrolment().flatMap(Enrolment::membership);
         recording = new Recording(membership);
     }

@@ -3,8 +3,14 @@ package dev.lockstep.colo.machine.members;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.machine.StoredState;
+import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.Stamps;
+import java.util.List;
 import java.util.Optional;
+import java.util.function.LongPredicate;
+import java.util.function.LongUnaryOperator;
+import java.util.stream.Stream;
 
 /// Compares how recent the disks of two members are.
 ///
@@ -15,7 +21,22 @@ final class Recency {
     /// Modification times that are closer than this count as equal.
     private static final long TOLERANCE_MILLIS = 100;
 
+    /// Replaces the modification time of an image that another program may have changed. It is earlier than any other.
+    static final long SUSPECT = 1;
+
+    /// A record is stored within this time after each write of a client.
+    private static final long STAMPED_WITHIN_MILLIS = 2 * Timing.STAMP_NANOS / 1_000_000;
+
     private Recency() {}
+
+    /// Whether the image of a crashed member was changed too late for a client's write, as by the repair of
+    /// its file system. A resync has the same effect, so the member stays promotable. It is the last choice,
+    /// and all its blocks are compared.
+    static boolean mayBeTampered(StoredState stored) {
+        return stored.stamp() != 0
+                && stored.record().filter(it -> it.open() && it.isShared()).isPresent()
+                && stored.modifiedMillis() - stored.storedMillis() > STAMPED_WITHIN_MILLIS;
+    }
 
     /// Whether a member has taken part in writes that this node's history lacks, and that no operator has given up.
     static boolean hasOtherWrites(MemberState node, Message.Known other) {
@@ -69,15 +90,32 @@ final class Recency {
         return node.hasServed && Election.hasAllWrites(node) ? Message.View.RUNNING : node.modifiedMillis;
     }
 
-    /// Whether a member that is neither newer nor older is the better primary. Both have every flushed write, unless
-    /// one was restored to a time after the last round of stamps. A wrong clock matters only in that case.
-    static boolean isPreferred(MemberState node, Message.Known other) {
-        long ours = modifiedMillis(node);
-        long theirs = other.view().orElseThrow().modifiedMillis();
-        if (ours != 0 && theirs != 0 && Math.abs(theirs - ours) > TOLERANCE_MILLIS) {
-            return theirs > ours;
-        }
-        return !Election.hasAllWrites(node)
-                && other.details().filter(Message.Details::upToDate).isPresent();
+    /// Whether one of the members that are neither newer nor older is the better primary. All have every flushed write,
+    /// unless one was changed by another program, or restored to a time after the last round of stamps.
+    ///
+    /// @param votes whether a time that differs from those of two agreeing members counts as [#SUSPECT]
+    static boolean isAnyPreferred(MemberState node, List<Message.Known> others, boolean votes) {
+        List<Long> times = Stream.concat(
+                        Stream.of(modifiedMillis(node)),
+                        others.stream().map(it -> it.view().orElseThrow().modifiedMillis()))
+                .toList();
+        LongPredicate isConfirmed = time -> time > SUSPECT
+                && time != Message.View.RUNNING
+                && times.stream().filter(it -> isClose(it, time)).count() > 1;
+        boolean hasMajority = votes && times.stream().anyMatch(isConfirmed::test);
+        LongUnaryOperator trusted = time ->
+                hasMajority && time != 0 && time != Message.View.RUNNING && !isConfirmed.test(time) ? SUSPECT : time;
+        long ours = trusted.applyAsLong(times.getFirst());
+        return others.stream().anyMatch(other -> {
+            long theirs = trusted.applyAsLong(other.view().orElseThrow().modifiedMillis());
+            return (ours != 0 && theirs != 0 && !isClose(ours, theirs))
+                    ? theirs > ours
+                    : !Election.hasAllWrites(node)
+                            && other.details().filter(Message.Details::upToDate).isPresent();
+        });
+    }
+
+    private static boolean isClose(long millis, long otherMillis) {
+        return Math.abs(millis - otherMillis) <= TOLERANCE_MILLIS;
     }
 }
