@@ -9,7 +9,6 @@ import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;

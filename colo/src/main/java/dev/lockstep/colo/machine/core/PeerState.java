@@ -2,7 +2,6 @@ package dev.lockstep.colo.machine.core;
 
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Member;
-import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Settings;

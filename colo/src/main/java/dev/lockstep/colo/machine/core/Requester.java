@@ -1,7 +1,5 @@
 package dev.lockstep.colo.machine.core;
 
-import dev.lockstep.colo.machine.Event;
-
 /// The party that waits for the outcome of an operation.
 ///
 /// @hidden

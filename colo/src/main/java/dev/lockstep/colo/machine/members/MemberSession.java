@@ -17,7 +17,6 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.core.Demotion;
-import dev.lockstep.colo.machine.core.Operation;
 import dev.lockstep.colo.machine.core.Stamps;
 import dev.lockstep.colo.machine.core.VolumeOwnership;
 import dev.lockstep.colo.machine.members.MemberPeer.Stage;

@@ -4,7 +4,6 @@ import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.core.PeerState;
 import dev.lockstep.colo.machine.core.Requester;
-import dev.lockstep.colo.machine.core.Transition;
 import java.util.Optional;
 import java.util.Set;
 

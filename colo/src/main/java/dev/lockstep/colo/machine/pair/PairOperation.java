@@ -7,7 +7,6 @@ import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.SyncMode;
-import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.machine.core.Operation;
 import dev.lockstep.colo.machine.core.Requester;
 import dev.lockstep.colo.machine.core.Trigger;

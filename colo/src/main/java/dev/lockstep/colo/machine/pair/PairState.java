@@ -9,7 +9,6 @@ import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.Nonce;
-import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Settings;
 import dev.lockstep.colo.machine.Standby;
