@@ -22,14 +22,14 @@ final class LocalCopy {
 
     private final Gate unreported;
     private final OutOfSyncTracker outOfSync;
-    private final Supplier<List<AttachedPeer>> sources;
+    private final Supplier<List<AttachedPeer>> peers;
     private final PairListener listener;
 
-    LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> sources, PairListener listener) {
+    LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> peers, PairListener listener) {
         this.gate = disk.gate();
         this.unreported = disk.unreported();
         this.outOfSync = disk.outOfSync();
-        this.sources = sources;
+        this.peers = peers;
         this.listener = listener;
     }
 
@@ -90,15 +90,35 @@ final class LocalCopy {
         target.position(target.limit());
     }
 
-    private boolean readFromPeer(long offset, ByteBuffer target) {
-        for (AttachedPeer peer : sources.get()) {
-            try {
-                peer.gate.read(offset, target.duplicate());
+    /// Reads from a member that is in sync, or else from one that is being reconciled. That one may differ in a write
+    /// that
+    /// was never acknowledged, so the other members are then lost, and compare the range when they join again.
+    private boolean readFromPeer(long offset, ByteBuffer target) throws BlockException {
+        List<AttachedPeer> all = peers.get();
+        if (all.stream().anyMatch(peer -> peer.inSync && read(peer, offset, target))) {
+            return true;
+        }
+        for (AttachedPeer source : all) {
+            if (source.repairSource && read(source, offset, target)) {
+                outOfSync.begin(offset, target.remaining());
+                BlockException cause =
+                        new BlockException(Kind.GONE, "the primary has repaired a range from " + source.member);
+                PairListener.Failure failure =
+                        new PairListener.Failure(Operation.READ, offset, target.remaining(), cause);
+                all.stream().filter(peer -> !peer.equals(source)).forEach(peer -> peer.lose(failure, listener));
                 return true;
-            } catch (BlockException _) {
-                // The peer reports its own failure, and another one may answer.
             }
         }
         return false;
+    }
+
+    private static boolean read(AttachedPeer peer, long offset, ByteBuffer target) {
+        try {
+            peer.gate.read(offset, target.duplicate());
+            return true;
+        } catch (BlockException _) {
+            // The peer reports its own failure, and another one may answer.
+            return false;
+        }
     }
 }

@@ -69,12 +69,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         this.listener = listener;
         this.outOfSync = disk.outOfSync();
         this.inFlight = outOfSync.ranges;
-        this.localCopy = new LocalCopy(
-                disk,
-                () -> peers().stream()
-                        .filter(peer -> peer.inSync || peer.repairSource)
-                        .toList(),
-                listener);
+        this.localCopy = new LocalCopy(disk, this::peers, listener);
         this.fullDisks = new FullDisks(disk, ackPolicy, listener);
     }
 

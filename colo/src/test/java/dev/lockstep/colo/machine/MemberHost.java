@@ -226,11 +226,12 @@ final class MemberHost extends Host {
         };
     }
 
-    /// Whether the disk is a complete copy of the volume, as of some time.
+    /// Whether the disk is a complete copy of the volume, and not that of an outdated node of a pair.
     boolean hasCopy() {
         return !diskReplaced
                 && !truncated
-                && stored.filter(it -> it.standing() != Standing.INCONSISTENT).isPresent();
+                && stored.filter(it -> it.standing() != Standing.INCONSISTENT && it.standing() != Standing.STALE)
+                        .isPresent();
     }
 
     /// Whether a stop waits for the primary.

@@ -86,6 +86,11 @@ final class MemberWorkload {
                     && !host.isBusy(block)
                     && host.up().mayRepairFrom(source.id)) {
                 world.reach(MemberProbe.BAD_SECTOR_REPAIRED);
+                if (!host.up().isInSync(source.id)) {
+                    host.sessions.stream()
+                            .filter(it -> !it.equals(source))
+                            .forEach(it -> it.failAndReport("a range was repaired"));
+                }
                 host.mark(block);
                 host.write(block, member.disk[block]);
                 host.synced[block] = host.disk[block];

@@ -80,7 +80,7 @@ public abstract class NodeState implements ReplicaState, Cloneable {
     /// The ticket of the store that makes [#storedOwner] durable, or 0 if it is.
     public long ownerStore;
 
-    /// Primary: the [Order.Acquire]s that wait for the store and for the secondary's confirmation.
+    /// Primary: the `Acquire` orders that wait for the store and for the secondary's confirmation.
     public List<Long> ownerRequests = List.of();
 
     /// Secondary: the replies that wait for a store.

@@ -31,7 +31,7 @@ public class PeerState implements Cloneable {
         }
     }
 
-    /// A [Message.TakeOver] in flight, and the party that waits for its outcome.
+    /// A handover in flight, and the party that waits for its outcome.
     public record Handover(long call, Requester requester) {}
 
     /// The peer's name among the members; [Member#PEER] in a pair, and for a secondary's primary.
@@ -72,7 +72,7 @@ public class PeerState implements Cloneable {
     /// Primary: the ownership that the secondary of this session has confirmed.
     public Optional<Ownership> replicatedOwner = Optional.empty();
 
-    /// Primary: the number of the [Message.SetOwner] in flight, or 0.
+    /// Primary: the number of the `SetOwner` in flight, or 0.
     public long ownerCall;
 
     /// Secondary: the question for the peer's record, during role negotiation.

@@ -10,9 +10,9 @@ public sealed interface Requester {
     /// The node itself; the outcome is only logged.
     record Self() implements Requester {}
 
-    /// An operator or a manager, by the number of the [Event.OperatorCommand].
+    /// An operator or a manager, by the number of the `OperatorCommand` event.
     record Operator(long request) implements Requester {}
 
-    /// The peer, by the number of the [Event.PeerRequest].
+    /// The peer, by the number of the `PeerRequest` event.
     record Peer(long call) implements Requester {}
 }

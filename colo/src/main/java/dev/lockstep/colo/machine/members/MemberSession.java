@@ -24,7 +24,7 @@ import java.util.Optional;
 import java.util.Set;
 
 /// The primary's session with one member, from the first query until the disks are equal. The sessions of different
-/// members proceed independently of each other and of the node's [Operation].
+/// members proceed independently of each other and of the node's operation.
 ///
 /// A survivor is a member of the in-sync set that has not restarted. It has every acknowledged write, so it is required
 /// as soon as it is attached, and its resync only settles the writes that were in flight. Any other member is required

@@ -5,6 +5,7 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.core.Demotion;
 import dev.lockstep.colo.machine.core.PeerState;
@@ -36,9 +37,25 @@ final class MembershipUpdates {
         }
         if (event instanceof Event.MembershipReplaced(long _, Optional<Membership> stored)) {
             observe(t, stored);
+            stored.ifPresent(it -> yieldToRival(t, it));
         }
         t.node.recording.proposal.ifPresent(proposal -> failed(t, proposal, event.failure()));
         return true;
+    }
+
+    /// Steps down if a restored arbiter names another running primary, whose record this one cannot replace. The
+    /// members
+    /// then compare their records and elect one.
+    private static void yieldToRival(MemberTransition t, Membership stored) {
+        MemberPeer rival = t.node.members.get(stored.primary());
+        if (t.node.role == Role.PRIMARY
+                && rival != null
+                && rival.error
+                        .filter(it -> it.startsWith(Refusal.PRIMARY_PREFIX))
+                        .isPresent()
+                && !InSyncSet.grantsLease(t.node, t.nanos)) {
+            Demotion.depose(t, "etcd was restored, and names " + rival.name + " as the primary");
+        }
     }
 
     private static void failed(MemberTransition t, Proposal proposal, Optional<String> failure) {

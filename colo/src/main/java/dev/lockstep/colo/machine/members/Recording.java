@@ -8,7 +8,7 @@ import java.util.Optional;
 import java.util.Set;
 
 /// A member's progress in storing the membership record, at the arbiter and in its state file. It is part of a
-/// [MemberState], and changes only on the copy that a [Transition] owns.
+/// [MemberState], and changes only on the copy that a [MemberTransition] owns.
 ///
 /// @hidden
 public final class Recording implements Cloneable {

@@ -19,7 +19,7 @@ public sealed interface PairOperation extends Operation {
     /// Primary: begins a session with a secondary.
     ///
     /// @param join the request, once it has been sent
-    /// @param lastSynced the value of [NodeState#lastSynced] if the secondary accepts
+    /// @param lastSynced the value of [PairState#lastSynced] if the secondary accepts
     /// @param copiesBack whether the secondary has writes that this node must fetch first; see [CrashRecovery]
     record Joining(
             Joining.Stage stage,

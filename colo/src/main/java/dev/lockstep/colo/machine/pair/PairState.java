@@ -50,7 +50,7 @@ public final class PairState extends NodeState {
 
     Standby standby = Standby.NONE;
 
-    /// Secondary: the [Order.Supervise#COMMIT_MEMORY] that waits for the primary's request.
+    /// Secondary: the `COMMIT_MEMORY` order that waits for the primary's request.
     Optional<Requester> memoryRequest = Optional.empty();
 
     /// Primary: how full the secondary's buffers were at its last heartbeat.
