@@ -48,7 +48,7 @@ class VhostUserPairIT {
 
     private Lockstep startNode(int host) throws IOException {
         Path config = directory.resolve(host + ".pair");
-        Peer.run("truncate", "-s", "16M", config + ".raw").expectSuccess();
+        Peer.run("truncate", "-s", ">16M", config + ".raw").expectSuccess();
         Files.writeString(config, """
             name = vm1
             disk = %1$s.raw
