@@ -17,6 +17,7 @@
     <module>repagent</module>
     <module>colo-all</module>
     <module>colo-junit</module>
+    <module>backup</module>
     <module>cluster</module>
     <module>cli</module>
     <module>it</module>
@@ -117,6 +118,11 @@
       <dependency>
         <groupId>dev.lockstep</groupId>
         <artifactId>colo-core</artifactId>
+        <version>${project.version}</version>
+      </dependency>
+      <dependency>
+        <groupId>dev.lockstep</groupId>
+        <artifactId>backup</artifactId>
         <version>${project.version}</version>
       </dependency>
       <dependency>

@@ -98,6 +98,11 @@
         </dependency>
         <dependency>
           <groupId>dev.lockstep</groupId>
+          <artifactId>backup</artifactId>
+          <version>${project.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>dev.lockstep</groupId>
           <artifactId>cluster</artifactId>
           <version>${project.version}</version>
         </dependency>

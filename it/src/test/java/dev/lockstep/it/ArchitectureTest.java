@@ -60,6 +60,7 @@ class ArchitectureTest {
                                 "repagent",
                                 "colo",
                                 "colo-junit",
+                                "backup",
                                 "cluster",
                                 "cli",
                                 "it")

@@ -10,6 +10,13 @@ import java.nio.file.NoSuchFileException;
 public final class FileErrors {
     private FileErrors() {}
 
+    /// Returns the message, with the cause added if the JDK's message is only a path.
+    public static String describe(IOException e) {
+        return e instanceof FileSystemException file && file.getReason() == null
+                ? "%s: %s".formatted(file.getFile(), reason(file))
+                : e.getMessage() == null ? e.toString() : e.getMessage();
+    }
+
     /// Returns the cause as `strerror` words it, without the file name.
     public static String reason(IOException e) {
         return switch (e) {

@@ -1,5 +1,12 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Pruner;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.Restorer;
+import dev.lockstep.backup.Retention;
+import dev.lockstep.backup.RetentionPolicy;
+import dev.lockstep.backup.Verifier;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -123,6 +130,12 @@ public final class BackupCommand implements Callable<Integer> {
         private int last;
 
         @Option(
+                names = "--keep-hourly",
+                paramLabel = "N",
+                description = "Keep the newest backup of each of the last N hours that have one.")
+        private int hourly;
+
+        @Option(
                 names = "--keep-daily",
                 paramLabel = "N",
                 description = "Keep the newest backup of each of the last N days that have one.")
@@ -151,10 +164,11 @@ public final class BackupCommand implements Callable<Integer> {
 
         @Override
         void execute() throws IOException, InterruptedException {
-            if (IntStream.of(last, daily, weekly, monthly).anyMatch(count -> count < 0)) {
+            if (IntStream.of(last, hourly, daily, weekly, monthly).anyMatch(count -> count < 0)) {
                 throw new UsageError("the --keep options take a number of 0 or more");
             }
-            if (IntStream.of(last, daily, weekly, monthly).allMatch(count -> count == 0)) {
+            Retention counts = new Retention(last, hourly, daily, weekly, monthly);
+            if (counts.keepsNothing()) {
                 throw new UsageError(
                         "this would remove every backup; pass --keep-last, --keep-daily, --keep-weekly or --keep-monthly with 1 or more");
             }
@@ -167,7 +181,7 @@ public final class BackupCommand implements Callable<Integer> {
                                         .formatted(name));
                     }
                 }
-                Retention retention = new Retention(last, daily, weekly, monthly, ZoneId.systemDefault(), forgotten);
+                RetentionPolicy retention = new RetentionPolicy(counts, ZoneId.systemDefault(), forgotten);
                 Pruner pruner = new Pruner(repository, System.out::println);
                 if (dryRun) {
                     pruner.preview(retention);
@@ -193,8 +207,7 @@ public final class BackupCommand implements Callable<Integer> {
                                 .toList(),
                         List.of());
                 System.out.printf(
-                        "%s backup %s of %s%n",
-                        pinned ? "pinned" : "unpinned", chosen.id(), BackupList.localTime(chosen));
+                        "%s backup %s of %s%n", pinned ? "pinned" : "unpinned", chosen.id(), chosen.localTime());
             }
         }
     }
@@ -263,7 +276,7 @@ public final class BackupCommand implements Callable<Integer> {
                 Restorer.restore(repository, disk, target, format == null ? implied : format);
                 System.out.printf(
                         "restored %s from backup %s of %s to %s%n",
-                        disk.name(), backup.id(), BackupList.localTime(backup), target);
+                        disk.name(), backup.id(), backup.localTime(), target);
             }
         }
     }

@@ -1,8 +1,9 @@
 package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.UsageError;
-import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Instant;
@@ -10,7 +11,6 @@ import java.time.LocalDate;
 import java.time.LocalDateTime;
 import java.time.OffsetDateTime;
 import java.time.ZoneId;
-import java.time.format.DateTimeFormatter;
 import java.time.format.DateTimeParseException;
 import java.time.zone.ZoneOffsetTransition;
 import java.util.Comparator;
@@ -29,11 +29,6 @@ final class BackupList {
         return image.backing() == null ? "full" : "incremental";
     }
 
-    /// Returns a backup's time in the local time zone, in a form that `--at` accepts.
-    static String localTime(Manifest.Backup backup) {
-        return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format(backup.instant().atZone(ZoneId.systemDefault()));
-    }
-
     static String table(Manifest manifest) {
         String row = "%-5s %-25s %-11s %10s %10s  %s%n";
         StringBuilder table = new StringBuilder(row.formatted("ID", "TIME", "TYPE", "SIZE", "STORED", "DISK"));
@@ -42,7 +37,7 @@ final class BackupList {
                 Manifest.Image image = manifest.image(disk.file());
                 table.append(row.formatted(
                         backup.id(),
-                        localTime(backup),
+                        backup.localTime(),
                         type(image),
                         Sizes.human(disk.sizeBytes()),
                         Sizes.human(image.bytes()),

@@ -1,6 +1,9 @@
 package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.Verifier;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;

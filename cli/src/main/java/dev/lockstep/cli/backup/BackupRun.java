@@ -3,10 +3,15 @@ package dev.lockstep.cli.backup;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.Interruption;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.NewImage;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.Verifier;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Failure;
-import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
@@ -273,7 +278,7 @@ final class BackupRun {
         }
         if (!backups.isEmpty() && time.isBefore(backups.getLast().instant())) {
             report.accept("warning: the clock is behind the time of backup %s, %s"
-                    .formatted(backups.getLast().id(), BackupList.localTime(backups.getLast())));
+                    .formatted(backups.getLast().id(), backups.getLast().localTime()));
         }
         backups.add(new Manifest.Backup(id, time.toString(), false, disks));
         repository.commit(backups, written);

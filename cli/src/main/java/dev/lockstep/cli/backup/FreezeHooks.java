@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.backup.Interruption;
 import dev.lockstep.hook.HookRunner;
 import java.io.IOException;
 import java.time.Duration;

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.backup.Manifest;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.HashMap;

@@ -1,5 +1,9 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.backup.EncryptionKey;
+import dev.lockstep.backup.Interruption;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.RepositoryFiles;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.concurrent.Callable;

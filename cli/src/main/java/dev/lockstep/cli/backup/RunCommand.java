@@ -1,10 +1,12 @@
 package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.UsageError;
-import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.time.InstantSource;

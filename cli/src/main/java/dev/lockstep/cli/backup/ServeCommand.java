@@ -1,5 +1,8 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.Verifier;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.raw.RawDevice;
@@ -54,7 +57,7 @@ final class ServeCommand extends RepositoryCommand.WithKey {
     @Option(names = "--insecure", description = "Allow a --listen address that other hosts can reach, without TLS.")
     private boolean insecure;
 
-    /// Runs without an [Interruption], because [ServerProcess] handles the signals.
+    /// Runs without an `Interruption`, because [ServerProcess] handles the signals.
     @Override
     public Integer call() throws IOException, InterruptedException {
         execute();
@@ -120,7 +123,7 @@ final class ServeCommand extends RepositoryCommand.WithKey {
                 Gate image = repository.openChain(disk.file(), resources);
                 exports.add(new Export(
                         disk.name(),
-                        "backup %s of %s".formatted(backup.id(), BackupList.localTime(backup)),
+                        "backup %s of %s".formatted(backup.id(), backup.localTime()),
                         Gate.readOnly(RawDevice.window(image, 0, disk.sizeBytes()))));
             }
             return exports;

@@ -2,6 +2,7 @@ package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.Manifest;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;

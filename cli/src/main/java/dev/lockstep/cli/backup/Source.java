@@ -1,6 +1,7 @@
 package dev.lockstep.cli.backup;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.backup.Manifest;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

@@ -2,10 +2,10 @@ package dev.lockstep.cli.cluster;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.UsageError;
-import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;

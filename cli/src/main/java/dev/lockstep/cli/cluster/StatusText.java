@@ -1,8 +1,8 @@
 package dev.lockstep.cli.cluster;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
-import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;

@@ -3,7 +3,6 @@ package dev.lockstep.cli.common;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.io.PrintStream;
-import java.nio.file.FileSystemException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
@@ -76,9 +75,7 @@ public final class Failure {
 
     /// Returns a one-line message. Adds the reason where the JDK's message is only a path.
     public static String sentence(IOException e) {
-        return e instanceof FileSystemException file && file.getReason() == null
-                ? "%s: %s".formatted(file.getFile(), FileErrors.reason(file))
-                : firstLine(e.getMessage() == null ? e.toString() : e.getMessage());
+        return firstLine(FileErrors.describe(e));
     }
 
     /// Reports a failed write to standard output. A closed pipe is not an error, because readers

@@ -1,8 +1,8 @@
 package dev.lockstep.cli.ctl;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.UsageError;
-import dev.lockstep.cli.img.Sizes;
 import dev.lockstep.qmp.Event;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;

@@ -1,6 +1,6 @@
 package dev.lockstep.cli.hub;
 
-import static dev.lockstep.cli.img.Sizes.human;
+import static dev.lockstep.block.text.Sizes.human;
 
 import com.fasterxml.jackson.databind.JsonNode;
 

@@ -10,6 +10,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.overlay.DurableStore;
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.image.FormatFacts;
 import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.JsonOptions;

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.img;
 
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
+import dev.lockstep.block.text.Sizes;
 import java.time.Instant;
 import java.time.ZoneId;
 import java.time.format.DateTimeFormatter;

@@ -5,6 +5,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.RepositoryFiles;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Rounds;
@@ -63,7 +65,7 @@ class BackupFaultTest {
         }
 
         @Override
-        BlockDevice create(Path file) throws IOException {
+        public BlockDevice create(Path file) throws IOException {
             operation(true);
             return new ResizableFilter(super.create(file)) {
                 @Override
@@ -97,7 +99,7 @@ class BackupFaultTest {
         }
 
         @Override
-        void write(Path file, byte[] bytes) throws IOException {
+        public void write(Path file, byte[] bytes) throws IOException {
             operation(true);
             super.write(file, Arrays.copyOf(bytes, bytes.length / 2));
             operation(true);
@@ -105,19 +107,19 @@ class BackupFaultTest {
         }
 
         @Override
-        void rename(Path from, Path to) throws IOException {
+        public void rename(Path from, Path to) throws IOException {
             operation(true);
             super.rename(from, to);
         }
 
         @Override
-        void delete(Path file) throws IOException {
+        public void delete(Path file) throws IOException {
             operation(false);
             super.delete(file);
         }
 
         @Override
-        void syncDirectory(Path file) throws IOException {
+        public void syncDirectory(Path file) throws IOException {
             operation(true);
             super.syncDirectory(file);
         }

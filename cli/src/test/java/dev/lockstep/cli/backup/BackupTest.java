@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.RepositoryFiles;
 import dev.lockstep.block.Slow;
 import java.io.IOException;
 import java.nio.file.Files;

@@ -4,6 +4,12 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.backup.EncryptionKey;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Pruner;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.RepositoryFiles;
+import dev.lockstep.backup.Restorer;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;

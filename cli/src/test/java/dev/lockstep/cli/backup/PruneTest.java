@@ -4,6 +4,10 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.RepositoryFiles;
+import dev.lockstep.backup.Retention;
+import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Seeds;
@@ -149,7 +153,7 @@ class PruneTest {
         Backups backups = new Backups(tempDir.resolve("repo"));
         RepositoryFiles files = new RepositoryFiles() {
             @Override
-            void syncDirectory(Path file) {}
+            public void syncDirectory(Path file) {}
         };
         Random random = new Random(Seeds.get());
         List<Integer> full = new ArrayList<>();
@@ -164,7 +168,9 @@ class PruneTest {
                 }
                 // The first chain grows to its limit before the first prune.
                 if (day >= 110 && day % 10 == 0) {
-                    backups.prune(files, new Retention(0, 7, 4, 12, ZoneId.of("Europe/Berlin"), List.of()));
+                    backups.prune(
+                            files,
+                            new RetentionPolicy(new Retention(0, 0, 7, 4, 12), ZoneId.of("Europe/Berlin"), List.of()));
                 }
             }
             assertEquals(

@@ -4,6 +4,9 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Retention;
+import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.cli.common.UsageError;
 import java.io.IOException;
 import java.time.Duration;
@@ -37,7 +40,7 @@ class RetentionTest {
     }
 
     private List<Integer> kept(int last, int daily, int weekly, int monthly, ZoneId zone, String... forgotten) {
-        return new Retention(last, daily, weekly, monthly, zone, List.of(forgotten))
+        return new RetentionPolicy(new Retention(last, 0, daily, weekly, monthly), zone, List.of(forgotten))
                 .select(manifest(), _ -> true).stream().map(Manifest.Backup::id).toList();
     }
 
@@ -90,7 +93,7 @@ class RetentionTest {
         assertEquals(List.of(2, 3, 4, 6), kept(0, 4, 0, 0, ZoneOffset.UTC));
         assertEquals(6, BackupList.select(manifest(), null, null).id());
         for (Manifest.Backup backup : backups) {
-            assertEquals(backup, BackupList.select(manifest(), BackupList.localTime(backup), null));
+            assertEquals(backup, BackupList.select(manifest(), backup.localTime(), null));
         }
     }
 

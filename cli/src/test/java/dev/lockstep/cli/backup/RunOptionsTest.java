@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.EncryptionKey;
+import dev.lockstep.backup.RepositoryFiles;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Slow;

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.Manifest;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;

@@ -1,4 +1,4 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.core.JacksonException;
@@ -9,6 +9,8 @@ import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Instant;
+import java.time.ZoneId;
+import java.time.format.DateTimeFormatter;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -26,14 +28,15 @@ import org.jspecify.annotations.Nullable;
 /// @param repository a random ID that distinguishes this repository's bitmaps and jobs on a server
 /// @param backups oldest first
 /// @param images by file name; includes backing images of pruned backups until they are merged
-record Manifest(int version, String repository, List<Backup> backups, Map<String, Image> images) {
-    static final String FILE = "manifest.json";
+/// @hidden
+public record Manifest(int version, String repository, List<Backup> backups, Map<String, Image> images) {
+    public static final String FILE = "manifest.json";
 
     /// Version 2 added `pinned`, `history`, `source`, `compressed` and `encrypted`.
-    static final int VERSION = 2;
+    public static final int VERSION = 2;
 
     /// The names of image files.
-    static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
+    public static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
 
     private static final ObjectMapper JSON = new ObjectMapper();
 
@@ -41,17 +44,22 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
     ///
     /// @param time when the backup started, in ISO 8601 and UTC
     /// @param pinned whether `prune` keeps it regardless of the retention options
-    record Backup(int id, String time, boolean pinned, List<Disk> disks) {
-        Backup {
+    public record Backup(int id, String time, boolean pinned, List<Disk> disks) {
+        public Backup {
             Instant _ = Instant.parse(time);
             disks = List.copyOf(disks);
         }
 
-        Instant instant() {
+        public Instant instant() {
             return Instant.parse(time);
         }
 
-        Backup withPinned(boolean wanted) {
+        /// Returns the time in the local time zone, in a form that `--at` accepts.
+        public String localTime() {
+            return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format(instant().atZone(ZoneId.systemDefault()));
+        }
+
+        public Backup withPinned(boolean wanted) {
             return new Backup(id, time, wanted, disks);
         }
     }
@@ -60,21 +68,21 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
     ///
     /// @param bitmaps the dirty bitmaps that record the writes since this backup; a pair has one on each node
     /// @param history the same in all backups of one disk: its first image's name, or in format 1 the disk's name
-    /// @param source the disk's identity (see [Source.Part]); null if the backup was written in format 1
-    record Disk(
+    /// @param source the disk's identity ; null if the backup was written in format 1
+    public record Disk(
             String name,
             long sizeBytes,
             String file,
             List<String> bitmaps,
             String history,
             @Nullable String source) {
-        Disk {
+        public Disk {
             history = Objects.requireNonNullElse(history, Objects.requireNonNull(name));
             bitmaps = List.copyOf(bitmaps);
         }
 
         @JsonIgnore
-        boolean isFormat1() {
+        public boolean isFormat1() {
             return source == null;
         }
     }
@@ -83,13 +91,13 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
     ///
     /// @param backing its backing file, or null for a full image
     /// @param bytes the length of the file
-    record Image(@Nullable String backing, long bytes, String sha256, boolean compressed, boolean encrypted) {
-        Image {
+    public record Image(@Nullable String backing, long bytes, String sha256, boolean compressed, boolean encrypted) {
+        public Image {
             require(sha256.matches("[0-9a-f]{64}"), "invalid checksum " + sha256);
         }
     }
 
-    Manifest {
+    public Manifest {
         require(repository.matches("[0-9a-f]{8}"), "invalid repository ID");
         backups = List.copyOf(backups);
         images = new TreeMap<>(images);
@@ -114,11 +122,11 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
         }
     }
 
-    static Manifest empty() {
+    public static Manifest empty() {
         return new Manifest(VERSION, UUID.randomUUID().toString().substring(0, 8), List.of(), Map.of());
     }
 
-    static Manifest read(Path file) throws IOException {
+    public static Manifest read(Path file) throws IOException {
         try {
             JsonNode json = JSON.readTree(file.toFile());
             int version = json.path("version").asInt();
@@ -147,40 +155,40 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
                         .formatted(file, problem));
     }
 
-    byte[] toBytes() throws IOException {
+    public byte[] toBytes() throws IOException {
         return (JSON.writerWithDefaultPrettyPrinter().writeValueAsString(this) + "\n").getBytes(StandardCharsets.UTF_8);
     }
 
-    static String fileName(int id, String disk) {
+    public static String fileName(int id, String disk) {
         return filePrefix(id) + URLEncoder.encode(disk, StandardCharsets.UTF_8) + ".qcow2";
     }
 
-    static String filePrefix(int id) {
+    public static String filePrefix(int id) {
         return String.format(Locale.ROOT, "%06d-", id);
     }
 
-    int nextId() {
+    public int nextId() {
         return backups.isEmpty() ? 1 : backups.getLast().id() + 1;
     }
 
-    Image image(String file) {
+    public Image image(String file) {
         return Objects.requireNonNull(images.get(file));
     }
 
     /// Returns the disks of all backups, oldest first.
-    Stream<Disk> allDisks() {
+    public Stream<Disk> allDisks() {
         return backups.stream().flatMap(backup -> backup.disks().stream());
     }
 
     /// Returns the newest backup of each history, newest first.
-    List<Disk> heads() {
+    public List<Disk> heads() {
         Map<String, Disk> heads = new LinkedHashMap<>();
         allDisks().toList().reversed().forEach(disk -> heads.putIfAbsent(disk.history(), disk));
         return List.copyOf(heads.values());
     }
 
     /// Lists a file and its backing files, from the top down.
-    List<String> chain(String file) {
+    public List<String> chain(String file) {
         List<String> chain = new ArrayList<>();
         for (String layer = file; layer != null; layer = image(layer).backing()) {
             chain.add(layer);
@@ -189,7 +197,7 @@ record Manifest(int version, String repository, List<Backup> backups, Map<String
     }
 
     /// Returns a manifest with these backups and added or replaced images, without the images that no backup needs.
-    Manifest with(List<Backup> listed, Map<String, Image> changed) {
+    public Manifest with(List<Backup> listed, Map<String, Image> changed) {
         Map<String, Image> all = new TreeMap<>(images);
         all.putAll(changed);
         Manifest whole = new Manifest(version, repository, listed, all);

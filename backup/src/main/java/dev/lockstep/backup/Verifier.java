@@ -1,6 +1,6 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
-import dev.lockstep.cli.common.Failure;
+import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.AccessDeniedException;
@@ -15,9 +15,10 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /// Compares a repository's images with the manifest. It reads each image at most once.
-final class Verifier {
+/// @hidden
+public final class Verifier {
     /// What is compared.
-    enum Depth {
+    public enum Depth {
         LENGTH,
         CHECKSUM
     }
@@ -28,14 +29,14 @@ final class Verifier {
     /// The damage by file name; null for an intact image.
     private final Map<String, @Nullable String> results = new HashMap<>();
 
-    Verifier(Repository repository, Depth depth) {
+    public Verifier(Repository repository, Depth depth) {
         this.repository = repository;
         this.depth = depth;
     }
 
     /// Returns what is wrong with an image or with one of its backing files, or null.
     @Nullable
-    String damage(String top) throws InterruptedException {
+    public String damage(String top) throws InterruptedException {
         for (String file : repository.manifest().chain(top)) {
             if (!results.containsKey(file)) {
                 results.put(file, check(file));
@@ -51,7 +52,7 @@ final class Verifier {
     /// Throws unless a disk of a backup is intact.
     ///
     /// @param operation the verb for the message
-    void require(Manifest.Disk disk, String operation) throws IOException, InterruptedException {
+    public void require(Manifest.Disk disk, String operation) throws IOException, InterruptedException {
         String damage = damage(disk.file());
         if (damage != null) {
             throw new IOException("cannot %s %s: %s. `lockstep backup verify` lists the intact backups"
@@ -74,12 +75,12 @@ final class Verifier {
         } catch (AccessDeniedException _) {
             return file + " cannot be read by this user";
         } catch (IOException e) {
-            return "%s cannot be read (%s)".formatted(file, Failure.sentence(e));
+            return "%s cannot be read (%s)".formatted(file, FileErrors.describe(e));
         }
     }
 
     /// Returns a file's SHA-256 in hexadecimal.
-    static String sha256(Path file) throws IOException, InterruptedException {
+    public static String sha256(Path file) throws IOException, InterruptedException {
         try (InputStream bytes = Files.newInputStream(file)) {
             MessageDigest digest = MessageDigest.getInstance("SHA-256");
             byte[] buffer = new byte[1 << 20];

@@ -1,4 +1,4 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
@@ -21,14 +21,16 @@ import org.jspecify.annotations.Nullable;
 /// @param file the name that it gets once it is committed
 /// @param sizeBytes the size of the disk; qcow2 rounds it up to whole sectors
 /// @param backing the name of its backing file, or null
-record NewImage(String file, long sizeBytes, @Nullable String backing, boolean compressed, boolean encrypted) {
-    static final int CLUSTER_BYTES = CreateOptions.CLUSTER_SIZE_DEFAULT;
+/// @hidden
+public record NewImage(
+        String file, long sizeBytes, @Nullable String backing, boolean compressed, boolean encrypted) {
+    public static final int CLUSTER_BYTES = CreateOptions.CLUSTER_SIZE_DEFAULT;
 
     /// Creates the image under a temporary name, and returns its disk. The caller writes each range at most once,
     /// and flushes at the end.
     ///
     /// @param resources receives the image and its backing chain, for closing
-    Gate create(Repository repository, Closer resources) throws IOException {
+    public Gate create(Repository repository, Closer resources) throws IOException {
         Gate below = backing == null ? null : repository.openChain(backing, resources);
         EncryptionKey key = encrypted ? repository.key(file) : null;
         Gate storage = new Gate(resources.add(repository.createTemporary(file)));

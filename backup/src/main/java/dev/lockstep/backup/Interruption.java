@@ -1,4 +1,4 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.DeviceCopy;
@@ -11,7 +11,8 @@ import java.util.concurrent.TimeUnit;
 
 /// Turns SIGINT, SIGTERM and SIGHUP into an interrupt of the creating thread, and delays the exit until that thread
 /// has cleaned up and closed this object.
-final class Interruption implements AutoCloseable {
+/// @hidden
+public final class Interruption implements AutoCloseable {
     /// Enough to stop a freeze hook and run a thaw hook. It bounds the wait for a stalled file system.
     private static final Duration CLEANUP_TIMEOUT = Duration.ofSeconds(45);
 
@@ -20,11 +21,11 @@ final class Interruption implements AutoCloseable {
     private final CountDownLatch closed = new CountDownLatch(1);
 
     /// Work that does I/O.
-    interface Task {
+    public interface Task {
         void run() throws IOException, InterruptedException;
     }
 
-    Interruption() {
+    public Interruption() {
         Runtime.getRuntime().addShutdownHook(hook);
     }
 
@@ -48,19 +49,19 @@ final class Interruption implements AutoCloseable {
     }
 
     /// Throws if this thread is interrupted.
-    static void check() throws InterruptedException {
+    public static void check() throws InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
     }
 
     /// Runs a copy, and cancels it if this thread is interrupted.
-    static void copy(DeviceCopy copy) throws IOException {
+    public static void copy(DeviceCopy copy) throws IOException {
         await(copy::run, () -> copy.cancel(new BlockException(BlockException.Kind.IO, "interrupted")));
     }
 
     /// Runs a task to its end, even if this thread is interrupted.
-    static void shield(Task task) throws IOException {
+    public static void shield(Task task) throws IOException {
         await(task, () -> {});
     }
 

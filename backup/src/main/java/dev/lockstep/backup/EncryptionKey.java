@@ -1,4 +1,4 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
@@ -17,7 +17,8 @@ import java.util.Arrays;
 import java.util.Base64;
 
 /// The LUKS passphrase of a repository's images, from a key file.
-final class EncryptionKey {
+/// @hidden
+public final class EncryptionKey {
     /// A key file of this many bytes is taken to be random, so that stretching it adds nothing.
     private static final int RANDOM_BYTES_MIN = 32;
 
@@ -29,7 +30,7 @@ final class EncryptionKey {
 
     /// Reads a key file. Every byte counts, as in QEMU's `secret` object. QEMU accepts only UTF-8 passphrases, so
     /// that of a binary file is its Base64 encoding.
-    EncryptionKey(Path file) throws IOException {
+    public EncryptionKey(Path file) throws IOException {
         this.file = file;
         byte[] bytes = TextFile.bytes(file, TextFile.BYTES_MAX);
         String text = new String(bytes, StandardCharsets.UTF_8);
@@ -41,14 +42,14 @@ final class EncryptionKey {
     }
 
     /// Returns the key slot for a new image.
-    LuksLock slot() {
+    public LuksLock slot() {
         return new LuksLock(
                 ByteBuffer.wrap(passphrase),
                 passphrase.length < RANDOM_BYTES_MIN ? LuksLock.EFFORT_DEFAULT : RANDOM_KEY_EFFORT);
     }
 
     /// Returns the options that open the encrypted qcow2 image in a file.
-    Qcow2Options unlock(Gate image) throws IOException {
+    public Qcow2Options unlock(Gate image) throws IOException {
         EncryptionExtension luks = Qcow2Device.header(image).encryption();
         if (luks == null) {
             throw new IOException(

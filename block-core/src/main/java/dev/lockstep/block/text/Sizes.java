@@ -1,6 +1,7 @@
-package dev.lockstep.cli.img;
+package dev.lockstep.block.text;
 
 /// Formats byte counts as qemu-img does.
+/// @hidden
 public final class Sizes {
     private static final String[] UNITS = {"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"};
 

@@ -1,4 +1,4 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.DirectorySync;
@@ -17,9 +17,10 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 
 /// Writes one disk of a backup to a file or a block device.
-final class Restorer {
+/// @hidden
+public final class Restorer {
     /// The format of the restored disk.
-    enum Format {
+    public enum Format {
         RAW,
         QCOW2
     }
@@ -30,7 +31,7 @@ final class Restorer {
     ///
     /// A new file has mode 0600, and gets its name only when it is complete. An existing target is overwritten in
     /// place, under the image lock, so that a disk which a server has open is rejected.
-    static void restore(Repository repository, Manifest.Disk disk, Path target, Format format)
+    public static void restore(Repository repository, Manifest.Disk disk, Path target, Format format)
             throws IOException, InterruptedException {
         new Verifier(repository, Verifier.Depth.CHECKSUM).require(disk, "restore");
         if (Files.exists(target)) {

@@ -1,4 +1,4 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
@@ -28,14 +28,15 @@ import org.jspecify.annotations.Nullable;
 /// An image is written as `FILE.REPOSITORY.new`. While a commit adds, replaces or removes it, it is staged as
 /// `FILE.REPOSITORY.CHECKSUM`. The manifest on disk decides whether a staged file becomes `FILE` or is garbage. Garbage
 /// therefore always has the repository's random ID in its name, and no other file is ever cleaned up.
-final class Repository implements AutoCloseable {
+/// @hidden
+public final class Repository implements AutoCloseable {
     private static final String NEW_MANIFEST = Manifest.FILE + ".new";
 
     /// With less free space than this, a failed commit is attributed to a full file system.
     private static final long FULL_BYTES = 1 << 20;
 
     /// What a command does with the repository, which decides what may run beside it.
-    enum Access {
+    public enum Access {
         /// Reads images, and changes nothing. Excludes `PRUNE`.
         READ,
         /// Adds a backup or edits the manifest. Excludes other writers.
@@ -55,7 +56,8 @@ final class Repository implements AutoCloseable {
     private Manifest manifest;
 
     /// @param key unlocks encrypted images; null if the user gave none
-    Repository(Path directory, Access access, RepositoryFiles files, @Nullable EncryptionKey key) throws IOException {
+    public Repository(Path directory, Access access, RepositoryFiles files, @Nullable EncryptionKey key)
+            throws IOException {
         this.directory = directory.toAbsolutePath();
         this.files = files;
         this.key = key;
@@ -78,7 +80,7 @@ final class Repository implements AutoCloseable {
     }
 
     /// Reads the manifest, which needs no lock.
-    static Manifest readManifest(Path directory) throws IOException {
+    public static Manifest readManifest(Path directory) throws IOException {
         Path file = directory.resolve(Manifest.FILE);
         if (Files.notExists(file) || Files.isRegularFile(directory)) {
             throw new IOException(
@@ -134,16 +136,16 @@ final class Repository implements AutoCloseable {
         }
     }
 
-    Manifest manifest() {
+    public Manifest manifest() {
         return manifest;
     }
 
-    Path path(String file) {
+    public Path path(String file) {
         return directory.resolve(file);
     }
 
     /// Returns the ID for a new backup. It skips the IDs of files that the manifest does not list.
-    int nextId() throws IOException {
+    public int nextId() throws IOException {
         List<String> names = fileNames();
         int id = manifest.nextId();
         while (isTaken(id, names)) {
@@ -157,7 +159,7 @@ final class Repository implements AutoCloseable {
     }
 
     /// Creates the empty file of a new image.
-    BlockDevice createTemporary(String file) throws IOException {
+    public BlockDevice createTemporary(String file) throws IOException {
         BlockDevice created = files.create(temporary(file));
         if (created instanceof FileDevice device) {
             temporaries.add(device);
@@ -166,7 +168,7 @@ final class Repository implements AutoCloseable {
     }
 
     /// Starts to write the new images to the drive, so that their final flush has little left to do.
-    void startWriteback() {
+    public void startWriteback() {
         temporaries.forEach(FileDevice::startWriteback);
     }
 
@@ -174,7 +176,7 @@ final class Repository implements AutoCloseable {
     /// backup needs.
     ///
     /// @param written images that are flushed and closed
-    void commit(List<Manifest.Backup> backups, List<NewImage> written) throws IOException, InterruptedException {
+    public void commit(List<Manifest.Backup> backups, List<NewImage> written) throws IOException, InterruptedException {
         Map<String, Manifest.Image> added = new HashMap<>();
         for (NewImage image : written) {
             Path file = temporary(image.file());
@@ -195,7 +197,7 @@ final class Repository implements AutoCloseable {
 
     /// Removes all other backups. If the file system has no space even for the new manifest, their images are deleted
     /// first.
-    void retain(List<Manifest.Backup> backups) throws IOException, InterruptedException {
+    public void retain(List<Manifest.Backup> backups) throws IOException, InterruptedException {
         try {
             commit(backups, List.of());
         } catch (IOException e) {
@@ -231,7 +233,7 @@ final class Repository implements AutoCloseable {
     }
 
     /// Completes or undoes an unfinished commit, and deletes this repository's temporary files. Requires write access.
-    void cleanUp() throws IOException {
+    public void cleanUp() throws IOException {
         // A commit that reported an error may still have replaced the manifest.
         manifest = readManifest(directory);
         files.syncDirectory(path(Manifest.FILE));
@@ -260,7 +262,7 @@ final class Repository implements AutoCloseable {
     }
 
     /// Returns where a listed image is, which after an unfinished commit is its staged name.
-    Path locate(String file) {
+    public Path locate(String file) {
         Manifest.Image image = manifest.image(file);
         // Format 1 staged files without the repository's ID.
         return Stream.of(staged(file, image), path(file + "." + image.sha256().substring(0, 16)))
@@ -276,18 +278,18 @@ final class Repository implements AutoCloseable {
     }
 
     /// Returns the qcow2 files that the manifest does not list, such as those of a newer manifest.
-    List<String> unlistedImages() throws IOException {
+    public List<String> unlistedImages() throws IOException {
         return fileNames().stream()
                 .filter(name -> name.endsWith(".qcow2") && !manifest.images().containsKey(name))
                 .toList();
     }
 
-    boolean hasKey() {
+    public boolean hasKey() {
         return key != null;
     }
 
     /// Returns the key for an encrypted image, or throws if the user gave none.
-    EncryptionKey key(String file) throws IOException {
+    public EncryptionKey key(String file) throws IOException {
         if (key == null) {
             throw new IOException("%s is encrypted; pass --key-file".formatted(file));
         }
@@ -295,7 +297,7 @@ final class Repository implements AutoCloseable {
     }
 
     /// Checks that the key unlocks a listed image, if that is encrypted.
-    void checkKey(String file) throws IOException {
+    public void checkKey(String file) throws IOException {
         try (Closer resources = new Closer()) {
             Qcow2Options _ = options(file, openFile(locate(file), resources));
         }
@@ -304,7 +306,7 @@ final class Repository implements AutoCloseable {
     /// Opens a listed image read-only, with the backing files that the manifest lists for it.
     ///
     /// @param resources receives the images, for closing
-    Gate openChain(String top, Closer resources) throws IOException {
+    public Gate openChain(String top, Closer resources) throws IOException {
         Gate below = null;
         for (String file : manifest.chain(top).reversed()) {
             Gate storage = openFile(locate(file), resources);
@@ -313,7 +315,7 @@ final class Repository implements AutoCloseable {
         return Objects.requireNonNull(below);
     }
 
-    static Gate openFile(Path file, Closer resources) throws IOException {
+    public static Gate openFile(Path file, Closer resources) throws IOException {
         return Gate.readOnly(resources.add(FileDevice.open(FileOptions.of(file).asReadOnly())));
     }
 

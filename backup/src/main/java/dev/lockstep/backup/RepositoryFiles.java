@@ -1,10 +1,10 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.cli.common.Failure;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
@@ -14,16 +14,17 @@ import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.PosixFilePermissions;
 
 /// Every file operation that changes a repository. Tests override them to inject faults.
-class RepositoryFiles {
+/// @hidden
+public class RepositoryFiles {
     /// Creates an empty file, which must not exist, with mode 0600.
-    static Path createPrivate(Path file) throws IOException {
+    public static Path createPrivate(Path file) throws IOException {
         return Files.createFile(
                 file, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rw-------")));
     }
 
     /// Creates a private file that belongs to the manifest's owner, so that a command run by root does not lock the
     /// repository's user out.
-    static Path createOwned(Path file) throws IOException {
+    public static Path createOwned(Path file) throws IOException {
         Path created = createPrivate(file);
         try {
             Object owner = Files.getAttribute(file.resolveSibling(Manifest.FILE), "unix:uid");
@@ -35,30 +36,30 @@ class RepositoryFiles {
     }
 
     /// Creates an empty file, which must not exist, for an image.
-    BlockDevice create(Path file) throws IOException {
+    public BlockDevice create(Path file) throws IOException {
         return FileDevice.open(FileOptions.of(createOwned(file)));
     }
 
     /// Writes a file durably, replacing any file of that name.
-    void write(Path file, byte[] bytes) throws IOException {
+    public void write(Path file, byte[] bytes) throws IOException {
         try {
             Files.deleteIfExists(file);
             Files.write(createOwned(file), bytes, StandardOpenOption.WRITE, StandardOpenOption.SYNC);
         } catch (IOException e) {
-            throw new IOException("cannot write %s: %s".formatted(file, Failure.sentence(e)), e);
+            throw new IOException("cannot write %s: %s".formatted(file, FileErrors.describe(e)), e);
         }
     }
 
-    void rename(Path from, Path to) throws IOException {
+    public void rename(Path from, Path to) throws IOException {
         Files.move(from, to, StandardCopyOption.ATOMIC_MOVE);
     }
 
-    void delete(Path file) throws IOException {
+    public void delete(Path file) throws IOException {
         Files.deleteIfExists(file);
     }
 
     /// Makes the entries of the directory that contains `file` durable.
-    void syncDirectory(Path file) throws IOException {
+    public void syncDirectory(Path file) throws IOException {
         DirectorySync.parentOf(file);
     }
 }

@@ -1,13 +1,13 @@
-package dev.lockstep.cli.backup;
+package dev.lockstep.backup;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Selection;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
-import dev.lockstep.cli.common.Failure;
-import dev.lockstep.cli.img.Sizes;
+import dev.lockstep.block.text.Sizes;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -25,7 +25,8 @@ import java.util.stream.Stream;
 ///
 /// The kept backups are verified before anything is removed. A backup stays listed until removing it frees an image.
 /// An image is never changed in place: a merge writes a new file, which then replaces the old one.
-final class Pruner {
+/// @hidden
+public final class Pruner {
     /// Copies whole clusters, because only those can be compressed.
     private static final CopyOptions MERGE_OPTIONS = new CopyOptions(
             CopyOptions.REQUEST_BYTES_DEFAULT,
@@ -39,7 +40,7 @@ final class Pruner {
             false);
 
     /// The rules for keeping backups.
-    interface Policy {
+    public interface Policy {
         /// Returns the backups to keep, counting only the disks that the predicate accepts.
         List<Manifest.Backup> select(Manifest manifest, Predicate<Manifest.Disk> counted);
     }
@@ -55,14 +56,14 @@ final class Pruner {
     private final Set<Manifest.Backup> kept = new HashSet<>();
     private final List<String> problems = new ArrayList<>();
 
-    Pruner(Repository repository, Consumer<String> report) {
+    public Pruner(Repository repository, Consumer<String> report) {
         this.repository = repository;
         this.report = report;
         verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
     }
 
     /// Reports what [#prune] would remove, and changes nothing.
-    void preview(Policy policy) throws IOException, InterruptedException {
+    public void preview(Policy policy) throws IOException, InterruptedException {
         select(policy);
         List<Manifest.Backup> all = repository.manifest().backups();
         all.stream().filter(backup -> !kept.contains(backup)).forEach(backup -> report("would remove", backup));
@@ -72,7 +73,7 @@ final class Pruner {
     /// Removes the backups that the policy does not select. Also completes a prune that was interrupted.
     ///
     /// @throws IOException if a kept backup is damaged or a merge fails, after everything else has been done
-    void prune(Policy policy) throws IOException, InterruptedException {
+    public void prune(Policy policy) throws IOException, InterruptedException {
         repository.cleanUp();
         int before = repository.manifest().backups().size();
         select(policy);
@@ -181,7 +182,7 @@ final class Pruner {
     }
 
     private void report(String verb, Manifest.Backup backup) {
-        report.accept("%s backup %s of %s".formatted(verb, backup.id(), BackupList.localTime(backup)));
+        report.accept("%s backup %s of %s".formatted(verb, backup.id(), backup.localTime()));
     }
 
     /// Returns the merges, smallest first, so that each one frees space for the next.
@@ -231,7 +232,7 @@ final class Pruner {
             Interruption.check();
             problems.add(
                     "cannot merge into %s, which takes up to %s of free space: %s. The listed backups can be restored; correct this and run prune again"
-                            .formatted(file, Sizes.human(merge.bytes()), Failure.sentence(e)));
+                            .formatted(file, Sizes.human(merge.bytes()), FileErrors.describe(e)));
             repository.cleanUp();
         }
     }
