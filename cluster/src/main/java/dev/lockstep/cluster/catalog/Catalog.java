@@ -9,6 +9,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.SortedMap;
 import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -41,6 +42,10 @@ public final class Catalog {
     private final SortedMap<String, VolumeRecord> volumes = new TreeMap<>();
     private final SortedMap<String, VolumeRecord> tombstones = new TreeMap<>();
     private final SortedMap<String, String> faults = new TreeMap<>();
+
+    /// The values that [#record] has parsed, by key; empty for an invalid one.
+    private final Map<String, Optional<Record>> parsed = new ConcurrentHashMap<>();
+
     private @Nullable ClusterSettings settings;
 
     private Catalog() {}
@@ -63,6 +68,7 @@ public final class Catalog {
         next.volumes.putAll(volumes);
         next.tombstones.putAll(tombstones);
         next.faults.putAll(faults);
+        next.parsed.putAll(parsed);
         next.settings = settings;
         edit.changes().forEach(next::set);
         return next;
@@ -71,6 +77,7 @@ public final class Catalog {
     private void set(String key, Optional<String> value) {
         value.ifPresentOrElse(text -> entries.put(key, text), () -> entries.remove(key));
         faults.remove(key);
+        parsed.remove(key);
         try {
             if (key.equals(SETTINGS)) {
                 settings = value.isEmpty() ? null : RecordJson.parse(value.get(), ClusterSettings.class);
@@ -290,6 +297,26 @@ public final class Catalog {
     /// Returns the keys that begin with a prefix, in full, and their values.
     public SortedMap<String, String> entries(String prefix) {
         return Collections.unmodifiableSortedMap(entries.subMap(prefix, prefix + Character.MAX_VALUE));
+    }
+
+    /// Returns the value of a key as a record; empty if it is absent or invalid. Each value is parsed once, so all
+    /// callers must pass the same type for a key.
+    public <T extends Record> Optional<T> record(String key, Class<T> type) {
+        return get(key).flatMap(text -> parsed.computeIfAbsent(key, _ -> {
+                    try {
+                        return Optional.of(RecordJson.parse(text, type));
+                    } catch (IOException _) {
+                        return Optional.empty();
+                    }
+                }))
+                .map(type::cast);
+    }
+
+    /// Returns the valid records whose keys begin with a prefix, by their full keys. See [#record].
+    public <T extends Record> SortedMap<String, T> records(String prefix, Class<T> type) {
+        SortedMap<String, T> records = new TreeMap<>();
+        entries(prefix).keySet().forEach(key -> record(key, type).ifPresent(it -> records.put(key, it)));
+        return records;
     }
 
     /// Returns the guest that uses a volume.

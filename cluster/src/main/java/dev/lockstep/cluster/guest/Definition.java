@@ -6,9 +6,10 @@ import java.util.Set;
 ///
 /// @param volumes the volumes that the domain writes to
 /// @param restartAfterSeconds how long the guest's host must be away before another host takes the guest
-record Definition(
+/// @hidden
+public record Definition(
         String name, String uuid, String xml, long memoryBytes, Set<String> volumes, int restartAfterSeconds) {
-    Definition {
+    public Definition {
         volumes = Set.copyOf(volumes);
     }
 }

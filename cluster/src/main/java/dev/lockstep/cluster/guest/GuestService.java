@@ -73,6 +73,11 @@ public final class GuestService implements AutoCloseable {
                 .toList();
     }
 
+    /// Returns the definitions of all guests, ordered by name.
+    public List<Definition> definitions(ClusterView view) {
+        return catalog.list(view).stream().map(it -> it.guest().definition()).toList();
+    }
+
     private void wakeUp() {
         changed.set(true);
         wake.signal();

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestHost;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.schedule.Scheduler;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
@@ -39,6 +40,7 @@ public final class ClusterService implements AutoCloseable {
     private final VolumeCreation creation;
     private final Scrubber scrubber;
     private final GuestService guests;
+    private final Scheduler scheduler;
 
     private ClusterService(LocalHost host, NodeHost nodes) {
         this.host = host;
@@ -53,6 +55,7 @@ public final class ClusterService implements AutoCloseable {
                 new GuestHost(
                         config.name(), config.export(), config.tls(), new GuestVolumes(nodes, host.store(), client())),
                 host.store());
+        scheduler = new Scheduler(config.name(), host.store(), guests::definitions);
     }
 
     /// Starts the service, and returns when it listens.
@@ -104,6 +107,7 @@ public final class ClusterService implements AutoCloseable {
         creation.start();
         scrubber.start();
         guests.start();
+        scheduler.start();
     }
 
     /// Waits until this host has joined and holds its lease.
@@ -146,6 +150,7 @@ public final class ClusterService implements AutoCloseable {
 
     private void stopDeciding() {
         control.close();
+        scheduler.close();
         guests.close();
         planning.close();
         creation.close();

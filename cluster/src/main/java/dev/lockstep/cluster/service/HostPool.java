@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.store.StateFile;

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.node.NodeHost;
 import java.io.IOException;

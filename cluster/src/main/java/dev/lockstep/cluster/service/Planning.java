@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.plan.Planner;
 import java.io.IOException;
 import java.time.Duration;

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.plan.ScrubSchedule;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;

@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.qmp.VolumeSelector;

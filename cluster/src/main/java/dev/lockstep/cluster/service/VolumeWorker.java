@@ -4,6 +4,7 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.plan.ReplicaRules;

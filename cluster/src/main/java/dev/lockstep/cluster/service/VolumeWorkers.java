@@ -4,6 +4,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.pool.Pool;
 import java.io.IOException;
 import java.time.Duration;

@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.service;
+package dev.lockstep.cluster.loop;
 
 import java.io.IOException;
 import java.time.Duration;
@@ -14,16 +14,18 @@ import org.slf4j.LoggerFactory;
 
 /// Runs a task again and again on a virtual thread: after the delay that it returns, or when woken. A task that fails
 /// is repeated with a growing delay.
-final class Loop implements AutoCloseable {
+///
+/// @hidden
+public final class Loop implements AutoCloseable {
     /// The delay of a task that runs only when woken.
-    static final Duration UNTIL_WOKEN = Duration.ofDays(1);
+    public static final Duration UNTIL_WOKEN = Duration.ofDays(1);
 
     private static final Duration RETRY_MIN = Duration.ofMillis(10);
     private static final Duration RETRY_MAX = Duration.ofSeconds(1);
     private static final Duration STOP_TIMEOUT = Duration.ofSeconds(10);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
-    interface Task {
+    public interface Task {
         /// Returns the delay until the next run.
         Duration run() throws IOException, InterruptedException;
     }
@@ -36,11 +38,11 @@ final class Loop implements AutoCloseable {
     /// Creates a loop that does not run yet.
     ///
     /// @param name the subject of its log messages
-    Loop(String name, Task task) {
+    public Loop(String name, Task task) {
         thread = Thread.ofVirtual().name(name).unstarted(() -> run(name, task));
     }
 
-    void start() {
+    public void start() {
         thread.start();
     }
 
@@ -79,18 +81,17 @@ final class Loop implements AutoCloseable {
     }
 
     /// Returns why the task keeps failing; null if it does not.
-    @Nullable
-    String fault() {
+    public @Nullable String fault() {
         return fault;
     }
 
     /// Runs the task soon, or once more if it is running.
-    void wake() {
+    public void wake() {
         wakeUps.release();
     }
 
     /// Ends the loop after the current run. It does not interrupt, which would close the files that the task uses.
-    void stop() {
+    public void stop() {
         stopped = true;
         wake();
     }
@@ -102,7 +103,7 @@ final class Loop implements AutoCloseable {
     }
 
     /// Ends loops, and waits for their current runs as long as for one.
-    static void closeAll(Collection<Loop> loops) {
+    public static void closeAll(Collection<Loop> loops) {
         loops.forEach(Loop::stop);
         long deadline = System.nanoTime() + STOP_TIMEOUT.toNanos();
         try {

@@ -1,0 +1,81 @@
+package dev.lockstep.cluster.schedule;
+
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/// The runs of one kind on one volume or guest. Times are in milliseconds since the epoch, and 0 for never.
+///
+/// @param subjectId the volume's ID or the guest's UUID. The record does not apply to another with the same name
+/// @param firstMs when the first run began
+/// @param claim the run that is under way or was interrupted; null if there is none
+/// @param successMs when the last successful run began
+/// @param errorMs when the last failed run ended
+/// @param error the cause of that failure; null if there has been none
+/// @param failures the failed runs since the last success
+record RunRecord(
+        String subjectId,
+        long firstMs,
+        @Nullable Claim claim,
+        long successMs,
+        long errorMs,
+        @Nullable String error,
+        int failures) {
+    private static final long RETRY_MIN_MS = 2000;
+    private static final long RETRY_MAX_MS = 3_600_000;
+    private static final int DOUBLINGS_MAX = 20;
+    private static final int ERROR_CHARS_MAX = 1000;
+
+    /// How far another host's clock may be ahead before a stored time counts as wrong.
+    private static final long SKEW_MS = 600_000;
+
+    private static final long OVERDUE_GRACE_MS = 60_000;
+
+    /// @param token random; it distinguishes the runs of a host
+    record Claim(String host, String token, long startMs) {
+        Claim {
+            Objects.requireNonNull(host);
+            Objects.requireNonNull(token);
+        }
+    }
+
+    RunRecord {
+        Objects.requireNonNull(subjectId);
+    }
+
+    static RunRecord never(String subjectId) {
+        return new RunRecord(subjectId, 0, null, 0, 0, null, 0);
+    }
+
+    /// Returns when the next run is due. Failed runs are repeated with a growing delay.
+    long dueMs(long intervalMs, long nowMs) {
+        // A time in the future comes from a wrong clock, and must not suspend the schedule.
+        if (Math.max(successMs, failures > 0 ? errorMs : 0) > nowMs + SKEW_MS) {
+            return nowMs;
+        }
+        if (failures > 0) {
+            long backoff = RETRY_MIN_MS << Math.min(failures - 1, DOUBLINGS_MAX);
+            return errorMs + Math.min(backoff, Math.min(intervalMs, RETRY_MAX_MS));
+        }
+        return successMs == 0 ? nowMs : (successMs / intervalMs + 1) * intervalMs;
+    }
+
+    /// Whether two intervals have passed without a success.
+    boolean isOverdue(long intervalMs, long nowMs) {
+        long since = successMs > 0 ? successMs : firstMs;
+        return since > 0 && nowMs - since > intervalMs + Math.max(intervalMs, OVERDUE_GRACE_MS);
+    }
+
+    RunRecord claimed(Claim next) {
+        return new RunRecord(
+                subjectId, firstMs == 0 ? next.startMs() : firstMs, next, successMs, errorMs, error, failures);
+    }
+
+    RunRecord succeeded(long startMs) {
+        return new RunRecord(subjectId, firstMs, null, startMs, errorMs, error, 0);
+    }
+
+    RunRecord failed(long nowMs, String cause) {
+        String shown = cause.substring(0, Math.min(cause.length(), ERROR_CHARS_MAX));
+        return new RunRecord(subjectId, firstMs, null, successMs, nowMs, shown, failures + 1);
+    }
+}

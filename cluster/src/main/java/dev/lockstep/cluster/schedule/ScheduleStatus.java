@@ -1,0 +1,31 @@
+package dev.lockstep.cluster.schedule;
+
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// A schedule and its runs. `RecordJson.tree` gives its JSON form.
+///
+/// @param runs one for each volume or guest that it covers
+/// @param notes what needs attention, one message each
+///
+/// @hidden
+public record ScheduleStatus(Schedule schedule, List<Runs> runs, List<String> notes) {
+    /// The runs on one volume or guest. Times are in the format of RFC 3339, and null for never.
+    ///
+    /// @param runningOn the host of the run that is under way; null if there is none
+    /// @param lastSuccess when the last successful run began
+    /// @param successAgeSeconds the time since then
+    /// @param lastError the cause of the last failure, even if a run has succeeded since
+    /// @param failures the failed runs since the last success
+    /// @param overdue whether two intervals have passed without a success
+    public record Runs(
+            Target subject,
+            @Nullable String runningOn,
+            @Nullable String lastSuccess,
+            @Nullable Long successAgeSeconds,
+            @Nullable String lastErrorTime,
+            @Nullable String lastError,
+            int failures,
+            String next,
+            boolean overdue) {}
+}

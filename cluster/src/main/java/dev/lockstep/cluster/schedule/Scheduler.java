@@ -1,0 +1,253 @@
+package dev.lockstep.cluster.schedule;
+
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.guest.Definition;
+import dev.lockstep.cluster.loop.Loop;
+import dev.lockstep.cluster.schedule.ScheduleIndex.Task;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Stores schedules, and executes the runs that fall to this host. Thread-safe.
+///
+/// @hidden
+public final class Scheduler implements AutoCloseable {
+    private static final Duration INTERVAL = Duration.ofMillis(500);
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    /// The work of one kind of schedule.
+    @FunctionalInterface
+    public interface Job {
+        /// Executes one run, including the retention, on a virtual thread of its own.
+        ///
+        /// The thread is interrupted when the service stops, the schedule is removed, or another host takes the
+        /// run over. A host that has lost its lease may learn that late, so a run must tolerate its successor.
+        ///
+        /// @param subject a volume or a guest, never [Target#ALL]
+        /// @throws IOException with the message that the status shows; the run is then repeated
+        void run(Schedule schedule, Target subject) throws IOException, InterruptedException;
+    }
+
+    private record Kind(Job job, int parallel) {}
+
+    /// A run on this host, from its claim until its result is stored.
+    private final class Run {
+        private final Task task;
+        private final RunRecord.Claim claim;
+        private final Thread thread;
+        private volatile @Nullable String error;
+        private volatile long endMs;
+
+        Run(Task task, RunRecord.Claim claim, Job job) {
+            this.task = task;
+            this.claim = claim;
+            thread = Thread.ofVirtual().name(task.key()).unstarted(() -> execute(job));
+        }
+
+        private void execute(Job job) {
+            error = "it ended unexpectedly; see the log of " + host;
+            try {
+                job.run(task.schedule(), task.subject());
+                error = null;
+            } catch (IOException | InterruptedException | RuntimeException e) {
+                error = "on %s: %s".formatted(host, Objects.requireNonNullElse(e.getMessage(), e.toString()));
+                LOG.warn(
+                        "the scheduled {} of {} has failed {}",
+                        task.schedule().kind(),
+                        task.subject(),
+                        error,
+                        e instanceof RuntimeException ? e : null);
+            } finally {
+                endMs = clock.millis();
+                loop.wake();
+            }
+        }
+
+        /// Returns the record, if it still has this run's claim.
+        Optional<RunRecord> claimed(ClusterView view) {
+            return view.catalog().record(task.key(), RunRecord.class).filter(it -> claim.equals(it.claim()));
+        }
+
+        CatalogEdit result(ClusterView view) {
+            String cause = error;
+            CatalogEdit edit = new CatalogEdit();
+            claimed(view)
+                    .ifPresent(it -> edit.put(
+                            task.key(), cause == null ? it.succeeded(claim.startMs()) : it.failed(endMs, cause)));
+            return edit;
+        }
+    }
+
+    private final String host;
+    private final CatalogStore store;
+    private final Function<ClusterView, List<Definition>> guests;
+    private final InstantSource clock = InstantSource.system();
+    private final Loop loop = new Loop("schedules", this::step);
+    private final Map<String, Kind> kinds = new ConcurrentHashMap<>();
+
+    /// By the key of the task. Changed only by the loop.
+    private final Map<String, Run> running = new ConcurrentHashMap<>();
+
+    /// @param guests returns the guests in a view, without blocking
+    public Scheduler(String host, CatalogStore store, Function<ClusterView, List<Definition>> guests) {
+        this.host = host;
+        this.store = store;
+        this.guests = guests;
+    }
+
+    /// Sets the work of a kind of schedule, before [#start].
+    ///
+    /// @param parallel how many of its runs this host executes at once
+    public void register(String kind, int parallel, Job job) {
+        kinds.put(kind, new Kind(job, parallel));
+    }
+
+    public void start() {
+        store.onChange(loop::wake);
+        loop.start();
+    }
+
+    /// Stores a schedule, which replaces that of the same kind and target.
+    ///
+    /// @throws IOException if the target does not exist, or a host is not upgraded
+    public void put(Schedule schedule) throws IOException, InterruptedException {
+        ClusterView _ = store.update(view -> {
+            Optional<String> obstacle = Feature.SCHEDULES.obstacle(view);
+            if (obstacle.isPresent()) {
+                throw new IOException(obstacle.get());
+            }
+            Target.Type type = schedule.target().type();
+            if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
+                throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));
+            }
+            return new CatalogEdit().put(ScheduleIndex.key(schedule.kind(), schedule.target()), schedule);
+        });
+    }
+
+    /// Removes a schedule. A run that is under way is interrupted.
+    ///
+    /// @throws IOException if there is none
+    public void remove(String kind, Target target) throws IOException, InterruptedException {
+        String key = ScheduleIndex.key(kind, target);
+        ClusterView _ = store.update(view -> {
+            if (view.catalog().get(key).isEmpty()) {
+                throw new IOException("there is no such schedule");
+            }
+            return new CatalogEdit().delete(key);
+        });
+    }
+
+    /// Returns the schedules of all kinds with their runs, without I/O.
+    public List<ScheduleStatus> status(ClusterView view) {
+        ScheduleIndex index = index(view);
+        return index.schedules().stream()
+                .map(it -> index.status(it, clock.millis()))
+                .toList();
+    }
+
+    private ScheduleIndex index(ClusterView view) {
+        return new ScheduleIndex(view, guests.apply(view));
+    }
+
+    private Duration step() throws IOException, InterruptedException {
+        if (!store.view().isCurrent()) {
+            return Loop.UNTIL_WOKEN;
+        }
+        for (Run run : List.copyOf(running.values())) {
+            if (run.endMs != 0) {
+                ClusterView _ = store.update(run::result);
+                running.remove(run.task.key());
+            } else if (run.claimed(store.view()).isEmpty()) {
+                run.thread.interrupt();
+            }
+        }
+        ClusterView view = store.view();
+        ScheduleIndex index = index(view);
+        for (Task task : index.tasks()) {
+            if (isDueHere(index, task)) {
+                begin(task.key());
+            }
+        }
+        if (view.planner().equals(Optional.of(host))
+                && !obsoleteRuns(view).changes().isEmpty()) {
+            ClusterView _ = store.update(this::obsoleteRuns);
+        }
+        return index.schedules().isEmpty() ? Loop.UNTIL_WOKEN : INTERVAL;
+    }
+
+    private boolean isDueHere(ScheduleIndex index, Task task) {
+        long now = clock.millis();
+        String name = task.schedule().kind();
+        Kind kind = kinds.get(name);
+        if (kind == null
+                || running.containsKey(task.key())
+                || running.values().stream()
+                                .filter(it -> it.task.schedule().kind().equals(name))
+                                .count()
+                        >= kind.parallel()) {
+            return false;
+        }
+        // A claim of this host without a run is left from before a restart, or from a lost reply.
+        return index.claimant(task)
+                .map(host::equals)
+                .orElseGet(() -> index.runs(task).dueMs(task.intervalMs(), now) <= now
+                        && index.runner(task).equals(Optional.of(host)));
+    }
+
+    private void begin(String key) throws IOException, InterruptedException {
+        RunRecord.Claim claim = new RunRecord.Claim(host, Names.randomId(), clock.millis());
+        ScheduleIndex after = index(store.update(view -> {
+            ScheduleIndex index = index(view);
+            CatalogEdit edit = new CatalogEdit();
+            find(index, key)
+                    .filter(it -> isDueHere(index, it))
+                    .ifPresent(it -> edit.put(key, index.runs(it).claimed(claim)));
+            return edit;
+        }));
+        find(after, key).filter(it -> claim.equals(after.runs(it).claim())).ifPresent(task -> {
+            Run run = new Run(
+                    task,
+                    claim,
+                    Objects.requireNonNull(kinds.get(task.schedule().kind())).job());
+            running.put(key, run);
+            run.thread.start();
+        });
+    }
+
+    private static Optional<Task> find(ScheduleIndex index, String key) {
+        return index.tasks().stream().filter(it -> it.key().equals(key)).findFirst();
+    }
+
+    /// Returns the deletion of the records that no schedule covers any more.
+    private CatalogEdit obsoleteRuns(ClusterView view) {
+        Set<String> needed = index(view).tasks().stream().map(Task::key).collect(Collectors.toSet());
+        CatalogEdit edit = new CatalogEdit();
+        view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
+                .filter(key -> !needed.contains(key))
+                .limit(CatalogEdit.KEYS_MAX)
+                .forEach(edit::delete);
+        return edit;
+    }
+
+    /// Interrupts the runs, which other hosts repeat.
+    @Override
+    public void close() {
+        loop.close();
+        running.values().forEach(run -> run.thread.interrupt());
+    }
+}

@@ -1,0 +1,51 @@
+package dev.lockstep.cluster.schedule;
+
+import dev.lockstep.cluster.catalog.Names;
+import java.util.Locale;
+import java.util.Objects;
+
+/// What a schedule applies to.
+///
+/// @param name the name of the volume or guest; empty for [#ALL]
+///
+/// @hidden
+public record Target(Type type, String name) {
+    /// Each guest, and each volume without a guest, unless it has a schedule of its own. It includes later ones.
+    public static final Target ALL = new Target(Type.ALL, "");
+
+    /// The names are stored in the catalog.
+    public enum Type {
+        VOLUME,
+        GUEST,
+        ALL;
+
+        @Override
+        public String toString() {
+            return name().toLowerCase(Locale.ROOT);
+        }
+    }
+
+    public Target {
+        Objects.requireNonNull(type);
+        Objects.requireNonNull(name);
+    }
+
+    public static Target volume(String name) {
+        return new Target(Type.VOLUME, name);
+    }
+
+    public static Target guest(String name) {
+        return new Target(Type.GUEST, name);
+    }
+
+    /// Returns the end of its keys in the catalog.
+    String key() {
+        return type + "/" + name;
+    }
+
+    /// Returns a phrase for messages, such as `the volume 'vm1'`.
+    @Override
+    public String toString() {
+        return type == Type.ALL ? "all guests and volumes" : "the %s %s".formatted(type, Names.quote(name));
+    }
+}

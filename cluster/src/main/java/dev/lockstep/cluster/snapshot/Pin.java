@@ -1,0 +1,27 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/// Keeps a snapshot and its volume from being deleted. A pin lapses with its volume or its host, so an
+/// interrupted operation leaves none behind.
+///
+/// @param holder what uses the snapshot, for messages: `the clone vm2`
+/// @param volumeId the volume with which it lapses, such as a clone; null if there is none
+/// @param host the host with whose lease or service it lapses; null if there is none
+///
+/// @hidden
+public record Pin(
+        String holder, @Nullable String volumeId, @Nullable String host) {
+    public Pin {
+        Objects.requireNonNull(holder);
+    }
+
+    boolean holds(ClusterView view) {
+        return (host == null || view.online().containsKey(host))
+                && (volumeId == null
+                        || view.catalog().volumes().values().stream()
+                                .anyMatch(it -> it.id().equals(volumeId)));
+    }
+}

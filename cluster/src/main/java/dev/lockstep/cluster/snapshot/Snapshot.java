@@ -1,0 +1,80 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.catalog.Names;
+import java.time.Instant;
+import java.util.List;
+import java.util.Locale;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/// A complete snapshot of one volume, as the catalog stores it.
+///
+/// @param id random; the snapshots of a group, which were taken at one instant, share it
+/// @param volume the volume's name
+/// @param sizeBytes the size that the volume had
+/// @param timeMs when it was taken, since the epoch
+/// @param sequence orders a volume's snapshots from old to new, whatever the hosts' clocks show
+/// @param quiesced whether the guest's file systems were frozen
+/// @param guest null unless it belongs to the snapshot of a guest
+///
+/// @hidden
+public record Snapshot(
+        String id,
+        String name,
+        String volume,
+        String volumeId,
+        long sizeBytes,
+        long timeMs,
+        long sequence,
+        Owner owner,
+        boolean quiesced,
+        @Nullable GuestPart guest) {
+    /// What has taken a snapshot, and deletes it. The names are stored in the catalog.
+    public enum Owner {
+        USER,
+        /// A snapshot schedule, whose retention applies to it.
+        SCHEDULE,
+        /// The backups. It does not keep its volume from being deleted.
+        BACKUP;
+
+        @Override
+        public String toString() {
+            return name().toLowerCase(Locale.ROOT);
+        }
+    }
+
+    /// The guest of a snapshot.
+    ///
+    /// @param definition the hash under which the catalog stores its definition, once for all snapshots that
+    ///     have it
+    /// @param volumes the names of all volumes in the group
+    public record GuestPart(String name, String definition, List<String> volumes) {
+        public GuestPart {
+            Objects.requireNonNull(name);
+            Objects.requireNonNull(definition);
+            volumes = List.copyOf(volumes);
+        }
+    }
+
+    public Snapshot {
+        Names.checkLabel("snapshot ID", id);
+        Names.checkLabel("snapshot name", name);
+        Names.checkVolume(volume);
+        Names.checkLabel("volume ID", volumeId);
+        Objects.requireNonNull(owner);
+    }
+
+    /// Returns `VOLUME@NAME`, which is also the name of its export.
+    public String fullName() {
+        return volume + "@" + name;
+    }
+
+    public Instant time() {
+        return Instant.ofEpochMilli(timeMs);
+    }
+
+    /// Returns the end of its keys in the catalog.
+    String key() {
+        return volumeId + "/" + id;
+    }
+}

@@ -1,0 +1,31 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.guest.Definition;
+import java.time.Instant;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// Snapshots of one or more volumes that were taken at one instant.
+///
+/// @param volumes ordered by the volume's name; not empty
+/// @param guest the definition that the guest had; null unless it is the snapshot of a guest
+///
+/// @hidden
+public record SnapshotGroup(
+        List<Snapshot> volumes, @Nullable Definition guest) {
+    public SnapshotGroup {
+        volumes = List.copyOf(volumes);
+    }
+
+    public String id() {
+        return volumes.getFirst().id();
+    }
+
+    public String name() {
+        return volumes.getFirst().name();
+    }
+
+    public Instant time() {
+        return volumes.getFirst().time();
+    }
+}

@@ -1,0 +1,186 @@
+package dev.lockstep.cluster.snapshot;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.Definition;
+import java.io.IOException;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Optional;
+import java.util.stream.Collectors;
+
+/// Looks up the snapshots in one version of the catalog, without I/O. Immutable.
+///
+/// Each state of a snapshot has a key of its own, which ends in `VOLUME-ID/SNAPSHOT-ID`. `cluster recover`
+/// unites the keys of catalogs that have diverged, so the states have a precedence: deleted, complete, aborted,
+/// pending.
+///
+/// @hidden
+public record SnapshotIndex(Catalog catalog) {
+    static final String COMPLETE = "snapshots/";
+    static final String PENDING = "pending-snapshots/";
+    static final String ABORTED = "aborted-snapshots/";
+    static final String DELETED = "deleted-snapshots/";
+    static final String PINS = "snapshot-pins/";
+    static final String DEFINITIONS = "snapshot-definitions/";
+
+    private static final Comparator<Snapshot> BY_AGE =
+            Comparator.comparingLong(Snapshot::sequence).thenComparing(Snapshot::id);
+
+    /// Returns the snapshots of a volume, oldest first.
+    public List<Snapshot> of(VolumeRecord volume) {
+        return catalog.records(COMPLETE + volume.id() + "/", Snapshot.class).values().stream()
+                .filter(it -> catalog.get(DELETED + it.key()).isEmpty())
+                .sorted(BY_AGE)
+                .toList();
+    }
+
+    /// Returns the snapshots of all volumes, by the volume's name and then oldest first.
+    public List<Snapshot> all() {
+        return catalog.volumes().values().stream()
+                .flatMap(it -> of(it).stream())
+                .toList();
+    }
+
+    /// Returns the snapshot of a volume that has this name or ID.
+    public Optional<Snapshot> find(VolumeRecord volume, String nameOrId) {
+        return of(volume).reversed().stream()
+                .filter(it -> it.name().equals(nameOrId) || it.id().equals(nameOrId))
+                .findFirst();
+    }
+
+    /// Returns the snapshot of a volume.
+    ///
+    /// @throws IOException if there is no such volume or snapshot
+    public Snapshot require(SnapshotName name) throws IOException {
+        VolumeRecord volume = catalog.select(name.subject());
+        return find(volume, name.name())
+                .orElseThrow(() -> new IOException("the volume %s has no snapshot %s; see `lockstep snapshot list %s`"
+                        .formatted(volume.name(), Names.quote(name.name()), volume.name())));
+    }
+
+    /// Returns the volume of a snapshot; empty if either has been deleted.
+    public Optional<VolumeRecord> volumeOf(Snapshot snapshot) {
+        return Optional.ofNullable(catalog.volumes().get(snapshot.volume()))
+                .filter(it -> it.id().equals(snapshot.volumeId()) && isComplete(snapshot.key()));
+    }
+
+    /// @throws IOException if the snapshot or its volume has been deleted
+    VolumeRecord requireVolume(Snapshot snapshot) throws IOException {
+        return volumeOf(snapshot)
+                .orElseThrow(() -> new IOException("the snapshot %s has been deleted".formatted(snapshot.fullName())));
+    }
+
+    boolean isComplete(String key) {
+        return catalog.get(COMPLETE + key).isPresent()
+                && catalog.get(DELETED + key).isEmpty();
+    }
+
+    /// Returns what is left of the snapshots of a guest, oldest first. The guest need not exist any more.
+    public List<List<Snapshot>> ofGuest(String guest) {
+        return all().stream()
+                .filter(it -> it.guest() != null && it.guest().name().equals(guest))
+                .collect(Collectors.groupingBy(Snapshot::id))
+                .values()
+                .stream()
+                .sorted(Comparator.comparing(List::getFirst, BY_AGE))
+                .toList();
+    }
+
+    /// Returns what is left of the snapshot of a guest.
+    ///
+    /// @throws IOException if nothing is
+    List<Snapshot> requireParts(SnapshotName name) throws IOException {
+        return ofGuest(name.subject()).reversed().stream()
+                .filter(it -> it.getFirst().name().equals(name.name())
+                        || it.getFirst().id().equals(name.name()))
+                .findFirst()
+                .orElseThrow(() -> new IOException("the guest %s has no snapshot %s; see `lockstep snapshot list`"
+                        .formatted(Names.quote(name.subject()), Names.quote(name.name()))));
+    }
+
+    /// Returns the snapshot of a guest.
+    ///
+    /// @throws IOException if there is none, or one of its volumes has been deleted
+    public SnapshotGroup requireGuest(SnapshotName name) throws IOException {
+        return group(requireParts(name));
+    }
+
+    /// Returns the group that consists of these snapshots.
+    ///
+    /// @throws IOException if they belong to a guest, and one of its volumes or its definition is missing
+    public SnapshotGroup group(List<Snapshot> parts) throws IOException {
+        Snapshot.GuestPart guest = parts.getFirst().guest();
+        if (guest == null) {
+            return new SnapshotGroup(parts, null);
+        }
+        List<String> missing = new ArrayList<>(guest.volumes());
+        parts.forEach(it -> missing.remove(it.volume()));
+        if (!missing.isEmpty()) {
+            throw new IOException("it no longer has the volume %s; use the snapshots of its other volumes one by one"
+                    .formatted(String.join(", ", missing)));
+        }
+        String definition = catalog.get(DEFINITIONS + guest.definition())
+                .orElseThrow(() -> new IOException(
+                        "the catalog has lost the guest's definition; use the snapshots of its volumes one by one"));
+        return new SnapshotGroup(parts, RecordJson.parse(definition, Definition.class));
+    }
+
+    /// Adds a pin to an edit, which may also create its holder.
+    ///
+    /// @param id distinguishes the pins of a snapshot, as the ID of a clone does
+    /// @throws IOException if the snapshot has been deleted
+    public CatalogEdit pin(CatalogEdit edit, Snapshot snapshot, String id, Pin pin) throws IOException {
+        VolumeRecord _ = requireVolume(snapshot);
+        return edit.put(pinKey(snapshot, id), pin);
+    }
+
+    /// Adds the removal of a pin to an edit.
+    public static CatalogEdit unpin(CatalogEdit edit, Snapshot snapshot, String id) {
+        return edit.delete(pinKey(snapshot, id));
+    }
+
+    private static String pinKey(Snapshot snapshot, String id) {
+        return PINS + snapshot.key() + "/" + id;
+    }
+
+    /// Returns the holders of the pins of a snapshot.
+    public static List<String> holders(ClusterView view, Snapshot snapshot) {
+        return view.catalog().records(pinKey(snapshot, ""), Pin.class).values().stream()
+                .filter(it -> it.holds(view))
+                .map(Pin::holder)
+                .distinct()
+                .toList();
+    }
+
+    /// Rejects pinned snapshots with a message that names the holder.
+    public static void requireUnpinned(ClusterView view, List<Snapshot> snapshots) throws IOException {
+        for (Snapshot snapshot : snapshots) {
+            List<String> holders = holders(view, snapshot);
+            if (!holders.isEmpty()) {
+                throw new IOException("%s is in use by %s; try again when that is complete"
+                        .formatted(snapshot.fullName(), String.join(" and ", holders)));
+            }
+        }
+    }
+
+    /// Returns the value of [Snapshot.GuestPart#definition].
+    static String hash(Definition definition) {
+        try {
+            String text = RecordJson.text(definition);
+            return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(text.getBytes(UTF_8)), 0, 16);
+        } catch (NoSuchAlgorithmException e) {
+            throw new AssertionError(e);
+        }
+    }
+}
