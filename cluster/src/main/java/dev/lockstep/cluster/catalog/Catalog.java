@@ -85,6 +85,9 @@ public final class Catalog {
             if (key.equals(ScrubSettings.KEY) && value.isPresent()) {
                 ScrubSettings _ = RecordJson.parse(value.get(), ScrubSettings.class);
             }
+            if (key.startsWith(VolumeSettings.PREFIX) && value.isPresent()) {
+                VolumeSettings _ = RecordJson.parse(value.get(), VolumeSettings.class);
+            }
             index(hosts, HOSTS, key, HostRecord.class, HostRecord::name);
             index(volumes, VOLUMES, key, VolumeRecord.class, VolumeRecord::name);
             index(tombstones, TOMBSTONES, key, VolumeRecord.class, VolumeRecord::id);

@@ -13,6 +13,8 @@ public enum Feature {
     PREFERRED_COPY("--prefer", 2),
     SNAPSHOTS("taking snapshots", 2),
     SCHEDULES("running schedules", 2),
+    VHOST_USER("vhost-user-blk", 2),
+    IO_LIMITS("limiting I/O", 2),
     ;
 
     private final String description;

@@ -109,6 +109,7 @@ public final class Placement {
                         .thenComparing(host -> !ready.test(host.name()))
                         // A surplus replica needs only a partial resync.
                         .thenComparing(host -> !volume.involves(host.name()))
+                        .thenComparing(host -> !Locality.wantsReplica(view, host.name(), volume))
                         .thenComparingDouble(host -> load(host, volume.sizeBytes()))
                         .thenComparingLong(host -> scatter(host.name(), volume)))
                 .map(HostRecord::name)

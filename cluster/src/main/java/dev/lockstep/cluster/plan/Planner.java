@@ -1,10 +1,12 @@
 package dev.lockstep.cluster.plan;
 
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.colo.machine.Membership;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -35,6 +37,11 @@ public final class Planner {
         this.view = view;
         this.lost = lost;
         placement = new Placement(view);
+        for (VolumeRecord volume : view.catalog().volumes().values()) {
+            for (String target : targets(volume)) {
+                countCopy(volume, view.membership(volume).orElseThrow().primary(), target);
+            }
+        }
     }
 
     /// Returns the next edit, which is empty if there is nothing to do now.
@@ -42,6 +49,21 @@ public final class Planner {
     /// @param lost the hosts that have been offline, isolated or without a pool for `replace-after`
     public static CatalogEdit plan(ClusterView view, Set<String> lost) {
         return view.isCurrent() ? new Planner(view, lost).plan() : new CatalogEdit();
+    }
+
+    /// Returns the edit that moves a replica to the host of a volume's guest, which is empty if [Locality] does not
+    /// allow that. Rebuilds come first, so it is also empty while the host or the primary takes part in a copy.
+    public static CatalogEdit attract(ClusterView view, String host, VolumeRecord volume) {
+        Planner planner = new Planner(view, Set.of());
+        Catalog catalog = view.catalog();
+        return catalog.current(volume)
+                .filter(_ -> view.isCurrent() && !planner.copying.containsKey(host))
+                .flatMap(it -> Locality.moveTo(view, planner.placement, host, it))
+                .filter(it -> !planner.copying.containsKey(
+                        view.membership(it).orElseThrow().primary()))
+                .map(it ->
+                        VolumeSettings.of(catalog, it).withPlacedFor("").addTo(new CatalogEdit().put(it), catalog, it))
+                .orElseGet(CatalogEdit::new);
     }
 
     /// Returns the test for a host that counts as lost if it stays so for `replace-after`.
@@ -58,9 +80,6 @@ public final class Planner {
     private CatalogEdit plan() {
         List<VolumeRecord> due = new ArrayList<>();
         for (VolumeRecord volume : view.catalog().volumes().values()) {
-            for (String target : targets(volume)) {
-                countCopy(volume, view.membership(volume).orElseThrow().primary(), target);
-            }
             if (volume.origin() != null
                     || volume.hosts().size() != volume.replicas()
                     || !volume.surplus().isEmpty()
@@ -125,6 +144,7 @@ public final class Planner {
                             .thenComparing(view.online()::containsKey)
                             .thenComparing(membership.inSync()::contains)
                             .thenComparingLong(host -> -placement.neighbours(host, hosts))
+                            .thenComparing(membership.writers()::contains)
                             .thenComparing(membership.primary()::equals)
                             .thenComparingLong(host -> -placement.provisionedBytes(host))));
         }

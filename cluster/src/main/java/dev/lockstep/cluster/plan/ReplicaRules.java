@@ -2,6 +2,7 @@ package dev.lockstep.cluster.plan;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.Reachability.Cost;
 import dev.lockstep.colo.machine.Member;
@@ -51,8 +52,14 @@ public final class ReplicaRules {
     /// Returns the next step for a host's running replica. There is none unless the view is current.
     ///
     /// @param lost the hosts that have been offline, isolated or without a pool for `replace-after`
+    /// @param writer the host that the primary role should follow, as a [WriterWatch] has found it
     public static Optional<Step> next(
-            ClusterView view, Set<String> lost, String self, VolumeRecord volume, NodeFacts node) {
+            ClusterView view,
+            Set<String> lost,
+            String self,
+            VolumeRecord volume,
+            NodeFacts node,
+            Optional<String> writer) {
         if (!view.isCurrent() || volume.origin() != null) {
             return Optional.empty();
         }
@@ -63,8 +70,10 @@ public final class ReplicaRules {
             return Optional.of(new Step.Grow(volume.sizeBytes()));
         }
         return removal(view, self, volume, node)
-                .or(() -> switchover(view, self, volume, node))
-                .or(() -> addition(view, volume, node.membership()));
+                .or(() -> switchover(view, self, volume, node, writer))
+                .or(() -> addition(view, volume, node.membership()))
+                .or(() -> writer.filter(host -> mayFollow(view, self, host, volume, node))
+                        .map(Step.Switchover::new));
     }
 
     /// Members elect a primary only while enough of them are running to accept writes. If too many stay lost,
@@ -103,7 +112,8 @@ public final class ReplicaRules {
     }
 
     /// Moves the role to the member with the lowest [Reachability.Cost], if this one leaves or has a higher cost.
-    private static Optional<Step> switchover(ClusterView view, String self, VolumeRecord volume, NodeFacts node) {
+    private static Optional<Step> switchover(
+            ClusterView view, String self, VolumeRecord volume, NodeFacts node, Optional<String> writer) {
         boolean leaving = isDispensable(view, self, volume, node);
         if (!leaving && view.mode(self) == HostRecord.Mode.ACTIVE && Reachability.isIntact(view)) {
             return Optional.empty();
@@ -116,8 +126,28 @@ public final class ReplicaRules {
                 .max(Comparator.<String, Cost>comparing(
                                 host -> links.costAsSuccessor(host, volume), Cost.ORDER.reversed())
                         .thenComparing(node.membership().writers()::contains)
+                        .thenComparing(host -> writer.equals(Optional.of(host)))
                         .thenComparingLong(host -> Placement.scatter(host, volume)))
                 .map(Step.Switchover::new);
+    }
+
+    /// Whether the role may move to the writer. Its cost must not be higher, so that [#switchover] does not move the
+    /// role back. Where replicas differ, a switchover would change what clients read.
+    private static boolean mayFollow(
+            ClusterView view, String self, String writer, VolumeRecord volume, NodeFacts node) {
+        Presence presence = view.online().get(writer);
+        if (writer.equals(self)
+                || !volume.hosts().contains(writer)
+                || !node.inSync().contains(writer)
+                || view.mode(writer) != HostRecord.Mode.ACTIVE
+                || !view.isWorking(writer, volume)
+                || presence == null
+                || presence.freeBytes() == 0
+                || view.scrub(volume).differingBytes() > 0) {
+            return false;
+        }
+        Reachability links = new Reachability(view);
+        return Cost.ORDER.compare(links.costAsSuccessor(writer, volume), links.costAsPrimary(self, volume)) <= 0;
     }
 
     private static Optional<Step> addition(ClusterView view, VolumeRecord volume, Membership membership) {

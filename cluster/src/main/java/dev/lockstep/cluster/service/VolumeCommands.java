@@ -10,6 +10,8 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.control.command.Argument;
@@ -181,13 +183,18 @@ final class VolumeCommands {
 
     private void amend(String name, Amendment amendment) throws IOException, InterruptedException {
         ClusterView _ = host.store().update(view -> {
-            VolumeRecord volume = find(view, name);
-            if (volume.origin() != null) {
-                throw new IOException("it is still being created; try again when that is complete");
-            }
+            VolumeRecord volume = findComplete(view, name);
             VolumeRecord next = amendment.apply(view, volume);
             return next.equals(volume) ? new CatalogEdit() : new CatalogEdit().put(next);
         });
+    }
+
+    private static VolumeRecord findComplete(ClusterView view, String name) throws IOException {
+        VolumeRecord volume = find(view, name);
+        if (volume.origin() != null) {
+            throw new IOException("it is still being created; try again when that is complete");
+        }
+        return volume;
     }
 
     private void create(Create request, @Nullable Caller caller) throws IOException, InterruptedException {
@@ -317,7 +324,13 @@ final class VolumeCommands {
 
     private void move(Move request) throws IOException, InterruptedException {
         peers.awaitLeases(it -> request.to() == null || it.equals(request.to()));
-        amend(request.name(), (view, volume) -> move(view, volume, request));
+        ClusterView _ = host.store().update(view -> {
+            VolumeRecord volume = findComplete(view, request.name());
+            return VolumeSettings.of(view.catalog(), volume)
+                    .withPlacedFor(
+                            view.membership(volume).flatMap(Locality::guestHost).orElse(""))
+                    .addTo(new CatalogEdit().put(move(view, volume, request)), view.catalog(), volume);
+        });
     }
 
     private VolumeRecord move(ClusterView view, VolumeRecord volume, Move request) throws IOException {
@@ -401,6 +414,7 @@ final class VolumeCommands {
         ClusterView _ = host.store().update(view -> {
             requireNoGuest(view, name);
             return new CatalogEdit()
+                    .delete(VolumeSettings.key(volume))
                     .delete(view.catalog()
                             .current(volume)
                             .orElseThrow(() -> new IOException("it was deleted meanwhile")));

@@ -51,6 +51,7 @@ final class VolumeWorker {
     private final Supplier<Set<String>> lost;
     private final LocalReplica replica;
     private final InPlaceRebuild rebuild;
+    private final WriterFollowing following;
     private final Loop loop;
 
     /// The volume that is served under the name; null if there is none.
@@ -67,6 +68,7 @@ final class VolumeWorker {
         this.lost = lost;
         replica = new LocalReplica(name, host, nodes, peers);
         rebuild = new InPlaceRebuild(host, peers, replica);
+        following = new WriterFollowing(name, host, nodes, peers);
         loop = new Loop(name, this::run);
     }
 
@@ -77,6 +79,14 @@ final class VolumeWorker {
     void wake() {
         idle = false;
         loop.wake();
+    }
+
+    /// Looks at the volume's writer, and wakes the worker if the primary role should follow it. It does not block.
+    void sampleWriter(ClusterView view) {
+        VolumeRecord volume = served;
+        if (volume != null && following.sample(view, volume)) {
+            wake();
+        }
     }
 
     /// Whether the last run has found nothing to serve or to delete.
@@ -153,7 +163,7 @@ final class VolumeWorker {
             deleteSurplus(view, volume);
             return INTERVAL;
         }
-        return Loop.UNTIL_WOKEN;
+        return following.attractReplica(view, volume);
     }
 
     /// Returns the hosts that may be members. A node's own membership record takes precedence over this list.
@@ -172,8 +182,11 @@ final class VolumeWorker {
             }
             return INTERVAL;
         }
-        Optional<NodeFacts> facts = replica.report().map(HostReport.NodeReport::facts);
-        Optional<Step> step = facts.flatMap(it -> ReplicaRules.next(view, lost.get(), host.name(), volume, it));
+        Optional<HostReport.NodeReport> report = replica.report();
+        Optional<NodeFacts> facts = report.map(HostReport.NodeReport::facts);
+        // A switchover would interrupt a resync.
+        Optional<String> writer = report.filter(it -> it.resyncs().isEmpty()).flatMap(_ -> following.writer());
+        Optional<Step> step = facts.flatMap(it -> ReplicaRules.next(view, lost.get(), host.name(), volume, it, writer));
         if (step.isEmpty()) {
             return facts.filter(it -> isSettled(view, volume, it)).isPresent() ? SETTLED_INTERVAL : INTERVAL;
         }
@@ -186,6 +199,7 @@ final class VolumeWorker {
         Membership membership = facts.membership();
         return view.mode(host.name()) == HostRecord.Mode.ACTIVE
                 && volume.surplus().isEmpty()
+                && following.writer().filter(membership.inSync()::contains).isEmpty()
                 && facts.sizeBytes() >= volume.sizeBytes()
                 && membership.inSync().contains(host.name())
                 && facts.primary() == membership.primary().equals(host.name())
@@ -227,7 +241,10 @@ final class VolumeWorker {
                 node.removeMember(other, true);
                 LOG.info("{}: {} is no longer a member", name, other);
             }
-            case Step.Switchover(String other) -> node.switchover(other);
+            case Step.Switchover(String other) -> {
+                following.beforeSwitchover(other);
+                node.switchover(other);
+            }
         }
     }
 

@@ -4,6 +4,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.pool.Pool;
 import java.io.IOException;
@@ -72,6 +73,7 @@ final class VolumeWorkers implements AutoCloseable {
                 || !before.catalog().hosts().equals(catalog.hosts());
         boolean relinked = before != null && !brokenLinks(before).equals(brokenLinks(view));
         workers.forEach((name, worker) -> {
+            worker.sampleWriter(view);
             if (all
                     || before == null
                     || deleted.contains(name)
@@ -102,7 +104,12 @@ final class VolumeWorkers implements AutoCloseable {
     private static boolean differs(ClusterView before, ClusterView now, String name) {
         VolumeRecord volume = now.catalog().volumes().get(name);
         return !Objects.equals(volume, before.catalog().volumes().get(name))
-                || (volume != null && !now.membership(volume).equals(before.membership(volume)));
+                || (volume != null && !now.membership(volume).equals(before.membership(volume)))
+                || (volume != null && !settings(now, volume).equals(settings(before, volume)));
+    }
+
+    private static Optional<String> settings(ClusterView view, VolumeRecord volume) {
+        return view.catalog().get(VolumeSettings.key(volume));
     }
 
     /// Makes the worker of a volume look at its replica now.

@@ -90,7 +90,12 @@ class PlannerSimulationTest {
         List<VolumeRecord> complete = cluster.catalog.volumes().values().stream()
                 .filter(it -> it.origin() == null)
                 .toList();
-        switch (random.nextInt(15)) {
+        switch (random.nextInt(17)) {
+            case 15, 16 -> {
+                if (!complete.isEmpty()) {
+                    cluster.runGuest(complete.get(random.nextInt(complete.size())), host);
+                }
+            }
             case 12 -> breakLink(cluster);
             case 13 -> cluster.isolate(host);
             case 14 -> cluster.brokenLinks.clear();
@@ -129,7 +134,7 @@ class PlannerSimulationTest {
         }
     }
 
-    private static void breakLink(SimulatedCluster cluster) {
+    static void breakLink(SimulatedCluster cluster) {
         Set<String> ends = Set.copyOf(List.of(cluster.anyHost(), cluster.anyHost()));
         if (ends.size() == 2) {
             cluster.brokenLinks.add(ends);
@@ -188,7 +193,7 @@ class PlannerSimulationTest {
                 .noneMatch(it -> it.hosts().contains("h001")));
     }
 
-    private static void setMode(SimulatedCluster cluster, String host, HostRecord.Mode mode) {
+    static void setMode(SimulatedCluster cluster, String host, HostRecord.Mode mode) {
         if (!cluster.view().isRemoved(host)) {
             cluster.catalog = cluster.catalog.with(new CatalogEdit()
                     .put(Objects.requireNonNull(cluster.catalog.hosts().get(host))

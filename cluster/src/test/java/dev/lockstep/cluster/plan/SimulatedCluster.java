@@ -27,6 +27,7 @@ import java.util.Random;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
@@ -53,6 +54,9 @@ final class SimulatedCluster {
     final Map<String, String> writers = new HashMap<>();
 
     final Map<String, String> readers = new HashMap<>();
+
+    /// What each host has seen of the writer of each volume.
+    private final Map<List<String>, WriterWatch> watches = new HashMap<>();
 
     int deletedReplicas;
     int staleEdits;
@@ -217,6 +221,7 @@ final class SimulatedCluster {
         Set<String> all = new TreeSet<>(nodes.replicas.keySet());
         all.addAll(volume.hosts());
         all.addAll(volume.surplus());
+        Optional.ofNullable(nodes.record).ifPresent(it -> all.addAll(it.writers()));
         return all;
     }
 
@@ -252,6 +257,11 @@ final class SimulatedCluster {
             replica.running = runs;
             replica.primary &= runs;
         }
+        if (volume.equals(latest) && !volume.involves(host) && Locality.wantsReplica(view, host, volume)) {
+            return Objects.requireNonNull(catalog.with(Planner.attract(view(), host, volume))
+                    .volumes()
+                    .get(volume.name()));
+        }
         if (replica == null || !runs) {
             return view.isRemoved(host) || !volume.equals(latest) ? latest : deleteSurplus(host, view, volume);
         }
@@ -262,9 +272,14 @@ final class SimulatedCluster {
                     ? latest
                     : latest.withMembershipId(volume.id()).completed();
         }
+        Optional<String> writer = writer(host, volume, replica.primary);
         nodes.facts(host, VOLUME_BYTES)
-                .flatMap(facts -> ReplicaRules.next(view, lost, host, volume, facts))
+                .flatMap(facts -> ReplicaRules.next(view, lost, host, volume, facts, writer))
                 .ifPresent(step -> {
+                    if (writer.filter(it -> step.equals(new Step.Switchover(it)))
+                            .isPresent()) {
+                        watch(host, volume).recordAttempt(nanos());
+                    }
                     if (step instanceof Step.RemoveMember(String other)
                             && nodes.copies().contains(other)
                             && !view.isRemoved(other)) {
@@ -282,6 +297,41 @@ final class SimulatedCluster {
                     }
                 });
         return latest;
+    }
+
+    /// A round takes five seconds.
+    private long nanos() {
+        return TimeUnit.SECONDS.toNanos(5L * round);
+    }
+
+    private WriterWatch watch(String host, VolumeRecord volume) {
+        return watches.computeIfAbsent(List.of(host, volume.id()), _ -> new WriterWatch());
+    }
+
+    /// Lets a host observe a round of writes, and returns the writer that its role should follow.
+    private Optional<String> writer(String host, VolumeRecord volume, boolean primary) {
+        String writer = writers.get(volume.id());
+        if (writer == null) {
+            return Optional.empty();
+        }
+        WriterWatch watch = watch(host, volume);
+        if (!primary || writer.equals(host)) {
+            watch.reset();
+        } else if (isUp(writer)) {
+            for (int second = 4; second >= 0; second--) {
+                boolean _ = watch.observe(writer, nanos() - TimeUnit.SECONDS.toNanos(second));
+            }
+        }
+        return watch.writer(nanos());
+    }
+
+    /// Runs the guest of a volume on a host, which becomes the only one that may write.
+    void runGuest(VolumeRecord volume, String host) {
+        SimulatedVolume nodes = nodes(volume);
+        if (nodes.record != null) {
+            nodes.record = nodes.record.setting(0, Set.of(host));
+            writers.put(volume.id(), host);
+        }
     }
 
     private VolumeRecord deleteSurplus(String host, ClusterView view, VolumeRecord volume) {

@@ -38,6 +38,7 @@ final class SimulatedVolume {
     Membership record;
 
     long acknowledged;
+    int switchovers;
 
     /// The members with which the primary has a session, and itself.
     private Set<String> equal = Set.of();
@@ -170,7 +171,7 @@ final class SimulatedVolume {
                         .filter(it -> names.contains(it) && !inSync.contains(it))
                         .collect(Collectors.toSet()),
                 0,
-                Set.of());
+                record().writers());
         equal = equal.stream().filter(names::contains).collect(Collectors.toSet());
         replica(primary).known = record;
     }
@@ -180,7 +181,11 @@ final class SimulatedVolume {
         boolean primary = replica(host).primary;
         switch (step) {
             case Step.Promote() when !hasPrimary() && isPromotable(host) -> promote(host);
-            case Step.Switchover(String other) when primary && equal.contains(other) && runs(other) -> promote(other);
+            case Step.Switchover(String other)
+            when primary && equal.contains(other) && runs(other) -> {
+                switchovers++;
+                promote(other);
+            }
             case Step.AddMember(String other)
             when primary && record().member(other).isEmpty() ->
                 store(

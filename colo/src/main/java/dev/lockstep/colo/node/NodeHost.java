@@ -12,6 +12,7 @@ import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.volume.HostVolume;
+import dev.lockstep.colo.volume.PrimaryVolume;
 import dev.lockstep.colo.volume.SharedServer;
 import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.control.command.Command;
@@ -227,6 +228,11 @@ public final class NodeHost implements AutoCloseable {
     /// Returns the replica of a volume on this host.
     public Optional<ReplicaNode> replica(String volume) {
         return find(volume).flatMap(HostedVolume::replica);
+    }
+
+    /// Returns a volume as this host serves it to all hosts; empty unless this host is its primary.
+    public Optional<PrimaryVolume> primary(String volume) {
+        return find(volume).flatMap(entry -> entry.volume().primary());
     }
 
     /// Lets the replica of a volume claim the role in the present etcd, even if its last primary used another.

@@ -120,6 +120,14 @@ public final class HostVolume {
         return forwarder;
     }
 
+    /// Returns the volume's route if this host serves as the primary.
+    public Optional<PrimaryVolume> primary() {
+        Volume.Binding local = volume.localBinding();
+        return local != null && local.route() instanceof PrimaryVolume serving
+                ? Optional.of(serving)
+                : Optional.empty();
+    }
+
     /// Sets the node on this host, which from now on enables the forwarder or routes the volume to its own disks.
     public void setReplica(Replica node) {
         replica = node;

@@ -25,6 +25,7 @@ import java.util.Set;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -65,6 +66,9 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     /// Replaced with each generation, so that another host learns of a generation before any of its writes
     /// is acknowledged in it.
     private volatile Channel readers;
+
+    /// Whether another host has written since the last [#pollForwardedWrites].
+    private final AtomicBoolean forwardedWrites = new AtomicBoolean();
 
     private volatile boolean closed;
 
@@ -115,6 +119,16 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         } finally {
             changingWriter.release();
         }
+    }
+
+    /// Returns the name of the host that has the write channel; empty if there is none, or it has no name.
+    public Optional<String> writerHost() {
+        return Optional.ofNullable(writer).map(OpenWriter::host).filter(host -> !host.isEmpty());
+    }
+
+    /// Returns whether another host has written since the last call.
+    public boolean pollForwardedWrites() {
+        return forwardedWrites.getAndSet(false);
     }
 
     private boolean mayWrite(String host) {
@@ -391,6 +405,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
             boolean written = writable && child.writeNow(offset, source);
             if (written) {
+                forwardedWrites.setOpaque(true);
                 requireGeneration(generation);
             }
             return written;
@@ -417,6 +432,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
                 throw new BlockException(Kind.READ_ONLY, "this channel is for reads; acquire the volume to write");
             }
             request.run();
+            forwardedWrites.setOpaque(true);
             requireGeneration(generation);
         }
     }

@@ -1,0 +1,63 @@
+package dev.lockstep.cluster.catalog;
+
+import dev.lockstep.block.filter.throttle.Rate;
+import java.io.IOException;
+import java.util.Objects;
+
+/// The optional settings of a volume. They have a key of their own, which hosts of format 1 preserve.
+///
+/// @param iops the most reads and writes per second; 0 for no limit
+/// @param bytesPerSecond the most bytes that are read and written per second; 0 for no limit
+/// @param placedFor the host of the volume's guest at the last `volume move`. No replica moves there by itself. Empty
+///     for none
+///
+/// @hidden
+public record VolumeSettings(long iops, long bytesPerSecond, String placedFor) {
+    /// The start of the keys, relative to the catalog. The volume's ID follows.
+    static final String PREFIX = "volume-settings/";
+
+    public static final VolumeSettings DEFAULT = new VolumeSettings(0, 0, "");
+
+    /// Below these limits, a guest's requests would time out in the queue.
+    private static final long IOPS_MIN = 10;
+
+    private static final long BANDWIDTH_MIN = 1 << 20;
+
+    public VolumeSettings {
+        Objects.requireNonNull(placedFor);
+        if (iops != 0 && (iops < IOPS_MIN || iops > Rate.MAX)) {
+            throw new IllegalArgumentException("--iops must be between 10 and 10^15, or 0 for no limit");
+        }
+        if (bytesPerSecond != 0 && (bytesPerSecond < BANDWIDTH_MIN || bytesPerSecond > Rate.MAX)) {
+            throw new IllegalArgumentException("--bandwidth must be between 1M and 900T, or 0 for no limit");
+        }
+    }
+
+    /// Returns the key of a volume's settings, relative to the catalog.
+    public static String key(VolumeRecord volume) {
+        return PREFIX + volume.id();
+    }
+
+    /// Returns the settings of a volume, or the defaults if the catalog has no valid ones.
+    public static VolumeSettings of(Catalog catalog, VolumeRecord volume) {
+        String text = catalog.get(key(volume)).orElse(null);
+        try {
+            return text == null ? DEFAULT : RecordJson.parse(text, VolumeSettings.class);
+        } catch (IOException _) {
+            // The catalog reports the key as a fault.
+            return DEFAULT;
+        }
+    }
+
+    public VolumeSettings withPlacedFor(String host) {
+        return new VolumeSettings(iops, bytesPerSecond, host);
+    }
+
+    /// Adds these settings of a volume to an edit, unless the catalog has them.
+    public CatalogEdit addTo(CatalogEdit edit, Catalog catalog, VolumeRecord volume) {
+        if (equals(DEFAULT)) {
+            return catalog.get(key(volume)).isEmpty() ? edit : edit.delete(key(volume));
+        }
+        return equals(of(catalog, volume)) ? edit : edit.put(key(volume), this);
+    }
+}

@@ -1,0 +1,61 @@
+package dev.lockstep.cluster.plan;
+
+import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+
+/// Finds the host that the primary role of a volume should follow: one that keeps writing while no other does.
+///
+/// A host qualifies after it has been seen writing in five different seconds. Each attempt to hand the role over
+/// doubles that number, so writers that take turns, or a successor that keeps failing, cause ever fewer switchovers.
+/// All times are readings of [System#nanoTime]. Thread-safe.
+///
+/// @hidden
+public final class WriterWatch {
+    private static final int SECONDS_MIN = 5;
+    private static final int SECONDS_MAX = 640;
+    private static final long SECOND_NANOS = TimeUnit.SECONDS.toNanos(1);
+
+    /// A host that has not written for this long is no longer the writer.
+    private static final long IDLE_NANOS = TimeUnit.MINUTES.toNanos(1);
+
+    /// The doubling ends after this long without an attempt.
+    private static final long CALM_NANOS = TimeUnit.MINUTES.toNanos(30);
+
+    private String host = "";
+    private int seconds;
+    private long seenNanos;
+    private int requiredSeconds = SECONDS_MIN;
+    private long attemptNanos;
+
+    /// Records that a host has written since the last call, and returns whether it has qualified just now.
+    public synchronized boolean observe(String writer, long nowNanos) {
+        if (!writer.equals(host) || nowNanos - seenNanos > IDLE_NANOS) {
+            host = writer;
+            seconds = 0;
+        } else if (nowNanos - seenNanos < SECOND_NANOS) {
+            return false;
+        }
+        if (seconds == 0 && nowNanos - attemptNanos > CALM_NANOS) {
+            requiredSeconds = SECONDS_MIN;
+        }
+        seenNanos = nowNanos;
+        return ++seconds == requiredSeconds;
+    }
+
+    /// Returns the host that has qualified.
+    public synchronized Optional<String> writer(long nowNanos) {
+        return seconds >= requiredSeconds && nowNanos - seenNanos <= IDLE_NANOS ? Optional.of(host) : Optional.empty();
+    }
+
+    /// Forgets the writer, as when the primary's own host writes, or the role has gone.
+    public synchronized void reset() {
+        seconds = 0;
+    }
+
+    /// Records an attempt to hand the role to the writer.
+    public synchronized void recordAttempt(long nowNanos) {
+        seconds = 0;
+        attemptNanos = nowNanos;
+        requiredSeconds = Math.min(SECONDS_MAX, 2 * requiredSeconds);
+    }
+}

@@ -1,0 +1,80 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.SIZE;
+import static dev.lockstep.it.TestCluster.assertWritten;
+import static dev.lockstep.it.TestCluster.members;
+import static dev.lockstep.it.TestCluster.write;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterSettings;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.nbd.client.RemoteDevice;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// The primary role and a replica move to the host that writes.
+@NeedsPeers
+class ClusterLocalityIT {
+    private static final List<String> HOSTS = List.of("a", "b", "c");
+
+    @TempDir
+    Path directory;
+
+    @Test
+    void the_role_follows_a_writer_and_a_replica_follows_a_guest() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+            VolumeStatus plain = cluster.on("a").create("plain", SIZE, 3);
+            String writer = HOSTS.stream()
+                    .filter(it -> !it.equals(plain.primary()))
+                    .findFirst()
+                    .orElseThrow();
+            VolumeStatus fenced = cluster.on("a").create("fenced", SIZE, 2);
+            String guest = HOSTS.stream()
+                    .filter(it -> !members(fenced).contains(it))
+                    .findFirst()
+                    .orElseThrow();
+            ClusterView _ = cluster.service("a")
+                    .store()
+                    .update(view -> new CatalogEdit()
+                            .put(new ClusterSettings(view.catalog().clusterId(), 1, 2)));
+            try (RemoteDevice busy = cluster.open(writer, "plain");
+                    RemoteDevice idle = cluster.open(guest, "fenced")) {
+                write(idle, 7);
+                cluster.service(Objects.requireNonNull(fenced.primary()))
+                        .nodeHost()
+                        .replica("fenced")
+                        .orElseThrow()
+                        .setWriters(Set.of(guest));
+                await().atMost(Duration.ofSeconds(90)).until(() -> {
+                    write(busy, 1);
+                    return writer.equals(cluster.on("a").volume("plain").primary());
+                });
+                write(busy, 2);
+                assertWritten(busy, 1, 2);
+
+                VolumeStatus moved =
+                        cluster.awaitVolume("a", "fenced", it -> it.settled() && guest.equals(it.primary()));
+                assertEquals(2, moved.inSync());
+                write(idle, 8);
+                assertWritten(idle, 7, 8);
+
+                VolumeStatus _ = cluster.on("a").move("fenced", guest, null);
+                ClusterView view = cluster.service("a").store().view();
+                assertEquals(
+                        guest,
+                        VolumeSettings.of(view.catalog(), view.catalog().select("fenced"))
+                                .placedFor());
+            }
+        }
+    }
+}
