@@ -71,8 +71,8 @@ def disks(parent, size, filled, names="PS"):
 
 
 def fio(pair, *options, during=None):
-    """Runs fio as the guest of a pair, and returns its write statistics. It is stopped when `during` returns."""
-    command = ["fio", "--name=guest", "--thread", "--ioengine=nbd", f"--uri={pair.uri}", "--output-format=json", *options]
+    """Runs fio as the guest of a pair, and returns the statistics of its writes or reads. It is stopped when `during` returns."""
+    command = [*pair.fio_command(), "--output-format=json", *options]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as guest:
         if during:
             try:
@@ -83,7 +83,7 @@ def fio(pair, *options, during=None):
     job = json.loads(output[output.index("{"):])["jobs"][0] if "{" in output else None
     if job is None or job["error"] or (guest.returncode != 0 and not during):
         sys.exit(f"fio failed: {errors}")
-    return job["write"]
+    return job["write"] if job["write"]["total_ios"] or not job["read"]["total_ios"] else job["read"]
 
 
 class Monitor:
@@ -190,6 +190,9 @@ class Pair:
 
     def attach_guest(self, node):
         self.uri = f"nbd+unix:///vm1?socket={self.run}/{node}.sock"
+
+    def fio_command(self):
+        return ["fio", "--name=guest", "--thread", "--ioengine=nbd", f"--uri={self.uri}"]
 
     def __enter__(self):
         try:

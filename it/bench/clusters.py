@@ -1,0 +1,101 @@
+"""Starts a cluster of three hosts and three etcd members on this machine, by `cluster init` and `cluster join`, with TLS and default time-outs.
+
+    with clusters.Cluster(directory) as cluster:
+        cluster.attach(cluster.create("vm1", size), "vm1")
+        pairs.fio(cluster, "--rw=randwrite", "--bs=4k", "--size=64m")
+"""
+
+import os
+import re
+import socket
+import struct
+import subprocess
+import sys
+import time
+
+import pairs
+from pairs import LOCKSTEP, Monitor, wait_for
+
+HOSTS = ["alpha", "bravo", "charlie"]
+
+
+class Client:
+    """An NBD client that can write one block durably."""
+
+    def __init__(self, path, name):
+        self.socket = socket.socket(socket.AF_UNIX)
+        self.socket.connect(str(path))
+        self.receive(18)
+        fixed_newstyle_without_zeroes, export_name = 3, 1
+        self.socket.sendall(struct.pack(">I8sII", fixed_newstyle_without_zeroes, b"IHAVEOPT", export_name, len(name)) + name.encode())
+        self.receive(10)
+
+    def receive(self, count):
+        data = self.socket.recv(count, socket.MSG_WAITALL)
+        if len(data) < count:
+            sys.exit("the server closed an NBD connection")
+        return data
+
+    def start_write(self):
+        request_magic, fua, write = 0x25609513, 1, 1
+        self.socket.sendall(struct.pack(">IHHQQI", request_magic, fua, write, 0, 0, 4096) + b"\x5a" * 4096)
+        return self
+
+    def await_write(self):
+        if error := struct.unpack(">IIQ", self.receive(16))[1]:
+            sys.exit(f"a write failed with error {error}")
+
+    def close(self):
+        self.socket.close()
+
+
+class Cluster(pairs.Pair):
+    """The processes of a cluster, as a context manager."""
+
+    def start(self):
+        addresses = {host: f"127.252.{os.getpid() % 256}.{number}" for number, host in enumerate(HOSTS, 1)}
+        etcd = ",".join(f"{address}:12379" for address in addresses.values())
+        command = ["init", "--etcd-hosts", etcd]
+        self.services, self.etcds = {}, {}
+        for host in HOSTS:
+            output = self.command(host, "cluster", *command, "--name", host, "--address", addresses[host])
+            if invitation := re.search(r"lockstep cluster (join .*)", output):
+                command = invitation[1].split()
+            self.start_host(host)
+        self.monitor = Monitor(f"{self.run}/alpha/cluster.mon")
+        self.await_healthy()
+
+    def start_host(self, host):
+        self.etcds[host] = self.spawn("sh", "-c", 'set -a; . "$0"; exec etcd', self.run / host / "cluster.etcd/etcd.env")
+        self.services[host] = self.spawn(LOCKSTEP, "cluster", "serve", "--config", self.run / host / "cluster.host")
+        if not self.services[host].stdout.readline().startswith("ready: "):
+            sys.exit(f"{host} did not start")
+
+    def command(self, host, *arguments):
+        environment = {**os.environ, "LOCKSTEP_CONFIG_DIR": str(self.run / host)}
+        return subprocess.run([LOCKSTEP, *arguments], env=environment, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
+
+    def await_healthy(self):
+        def is_healthy():
+            time.sleep(0.2)
+            status = self.monitor.execute("cluster-status")
+            online = sum(host["online"] for host in status["hosts"])
+            return online == len(HOSTS) and not status.get("fault") and all(volume["settled"] for volume in status["volumes"])
+
+        wait_for("a healthy cluster", is_healthy, 120)
+
+    def connect(self, host, volume):
+        return Client(self.run / host / "cluster.sock", volume)
+
+    def create(self, name, size, replicas=3):
+        """Creates a volume, and returns its primary once all replicas are in sync."""
+        self.monitor.execute("volume-create", name=name, size=size, replicas=replicas)
+        self.await_healthy()
+        return self.primary(name)
+
+    def primary(self, name):
+        return next(volume["primary"] for volume in self.monitor.execute("cluster-status")["volumes"] if volume["name"] == name)
+
+    def attach(self, host, volume):
+        """Makes `pairs.fio` use a volume through a host's socket."""
+        self.uri = f"nbd+unix:///{volume}?socket={self.run}/{host}/cluster.sock"
