@@ -53,14 +53,19 @@ final class DataPath implements AutoCloseable {
     private volatile long droppedBytes;
 
     /// Opens the write-intent bitmap and the buffers.
-    DataPath(NodeOptions options, SecondaryExecutor.Host host, WatchedDisk watch, LongSupplier resyncRate)
+    DataPath(
+            NodeOptions options,
+            BlockDevice image,
+            SecondaryExecutor.Host host,
+            WatchedDisk watch,
+            LongSupplier resyncRate)
             throws IOException {
         this.resyncRate = resyncRate;
         this.options = options;
         this.nodes = host.nodes();
         this.monitor = host.monitor();
         this.watch = watch;
-        rawDisk = options.diskDecorator.apply(nodes.disk());
+        rawDisk = options.diskDecorator.apply(image instanceof Gate gate ? gate : new Gate(image));
         watched = watch.watch(rawDisk);
         disk = new Gate(watched);
         unreported = new Gate(watched.unreported());

@@ -11,6 +11,9 @@ final class IoWatchdog {
     private final long timeoutNanos;
     private final Set<Operation> running = ConcurrentHashMap.newKeySet();
 
+    /// The [System#nanoTime] before which no operation counts as having begun.
+    private volatile long restartedNanos = System.nanoTime();
+
     IoWatchdog(Duration timeout) {
         timeoutNanos = timeout.toNanos();
     }
@@ -58,9 +61,14 @@ final class IoWatchdog {
         return operation;
     }
 
+    /// Restarts the time-out of all operations.
+    void restart() {
+        restartedNanos = System.nanoTime();
+    }
+
     /// Returns one of the operations that have exceeded the time-out since the last call.
     Optional<Operation> poll() {
-        if (running.isEmpty()) {
+        if (running.isEmpty() || System.nanoTime() - restartedNanos <= timeoutNanos) {
             return Optional.empty();
         }
         long now = System.nanoTime();

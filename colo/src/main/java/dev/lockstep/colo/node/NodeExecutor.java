@@ -1,6 +1,7 @@
 package dev.lockstep.colo.node;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
@@ -47,6 +48,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final PairNodes nodes;
     private final StateFile stateFile;
     private final SecondaryExecutor.Host host;
+    private final BlockDevice image;
     private final DiskDamage damage;
     private final WatchedDisk watch;
     private final PeerConnection peer;
@@ -91,6 +93,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.nodes = nodes;
         this.stateFile = stateFile;
         resyncRate = options.resyncRate;
+        image = options.imageLayer.over(nodes.disk());
         damage = new DiskDamage(options.disks, nodes, stateFile, this::post);
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, damage, this::flushPeer);
         if (hosting != null) {
@@ -103,7 +106,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         exports = new NodeExports(options, hosting, monitor, nodes, this::actor);
         resources.add(exports::closeTarget);
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
-        path = new DataPath(options, host, watch, this::resyncRate);
+        path = new DataPath(options, image, host, watch, this::resyncRate);
         resources.add(this);
         Step first = firstStep();
         fence = PeerProbe.fence(options, this::silentPrimary);
@@ -288,6 +291,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void tick() {
+        if (options.imageLayer.isWaiting()) {
+            watch.restartTimeouts();
+        }
         watch.checkTimeouts();
         damage.update(actor.node());
     }
@@ -352,7 +358,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Builds a new path. A node that cannot do so enters the state `failed`.
     private void replacePath(ReplicaState node) throws IOException {
         try {
-            path = new DataPath(options, host, watch, this::resyncRate);
+            path = new DataPath(options, image, host, watch, this::resyncRate);
             serve(node);
         } catch (IOException e) {
             post(new Event.Failed(0, Event.FailureSource.STATE_FILE, String.valueOf(e.getMessage())));

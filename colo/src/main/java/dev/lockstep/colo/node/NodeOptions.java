@@ -77,6 +77,7 @@ public final class NodeOptions {
     final Map<Role, String> hooks;
     final Duration hookTimeout;
     final UnaryOperator<Gate> diskDecorator;
+    final ImageLayer imageLayer;
     final Settings settings;
 
     private NodeOptions(Builder given) {
@@ -107,6 +108,7 @@ public final class NodeOptions {
         hooks = Map.copyOf(given.hooks);
         hookTimeout = given.hookTimeout;
         diskDecorator = given.diskDecorator;
+        imageLayer = given.imageLayer;
         settings = settings(given);
         // A supervised guest ends with its node, so there is nothing to spare.
         fenceDelay = given.fenceDelay.orElse(settings.supervised() ? Duration.ZERO : FENCE_DELAY_DEFAULT);
@@ -229,6 +231,7 @@ public final class NodeOptions {
         private boolean insecure;
         private PairTls tls = PairTls.NONE;
         private UnaryOperator<Gate> diskDecorator = UnaryOperator.identity();
+        private ImageLayer imageLayer = ImageLayer.NONE;
         private UnaryOperator<BufferStore> bufferDecorator = UnaryOperator.identity();
 
         private Builder(String name, Disks disks) {
@@ -403,6 +406,14 @@ public final class NodeOptions {
         /// called at the start, and again after each demotion and resize.
         public Builder diskDecorator(UnaryOperator<Gate> diskDecorator) {
             this.diskDecorator = diskDecorator;
+            return this;
+        }
+
+        /// Puts a layer directly on the image.
+        ///
+        /// @hidden
+        public Builder imageLayer(ImageLayer imageLayer) {
+            this.imageLayer = imageLayer;
             return this;
         }
 

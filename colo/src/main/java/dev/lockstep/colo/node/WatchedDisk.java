@@ -75,6 +75,11 @@ final class WatchedDisk {
         sharesEventLoops = true;
     }
 
+    /// Restarts the time-out of all I/O in progress.
+    void restartTimeouts() {
+        watchdog.restart();
+    }
+
     /// Reports the I/O that has exceeded the time-out since the last call. It does not block.
     void checkTimeouts() {
         watchdog.poll().ifPresent(late -> Thread.startVirtualThread(() -> report(late.range(), late.reason(), false)));
