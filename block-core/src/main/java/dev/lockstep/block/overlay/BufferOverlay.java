@@ -195,12 +195,12 @@ public final class BufferOverlay implements BlockDevice, Layer, Located {
     /// Copies the first clusters of a range to the store, and returns where it stopped. A hole of at least
     /// 256 KiB is stored as a hole, without being read.
     private long copyUpSome(long start, long end) throws BlockException {
-        if (end - start >= CopyBuffers.BYTES) {
-            Extent first = backing.extents(start, CopyBuffers.BYTES).getFirst();
-            if (first.kind() != Extent.Kind.DATA && first.length() == CopyBuffers.BYTES) {
-                store.zero(start, CopyBuffers.BYTES, WriteFlag.UNMAP);
-                return first.end();
-            }
+        Extent first = end - start < CopyBuffers.BYTES
+                ? null
+                : backing.extents(start, end - start).getFirst();
+        if (first != null && first.kind() != Extent.Kind.DATA && first.length() >= CopyBuffers.BYTES) {
+            store.zero(start, clusterStart(first.end()) - start, WriteFlag.UNMAP);
+            return clusterStart(first.end());
         }
         long stop = Math.min(end, start + CopyBuffers.BYTES);
         copyUp(start, stop);
