@@ -216,7 +216,8 @@ public final class LinkProtocol {
 
     /// Returns the commands that a node offers to its peer.
     public static List<Command<?>> commands(Receiver node) {
-        return Stream.concat(sharedCommands(node).stream(), MemberProtocol.commands(node).stream())
+        return Stream.of(sharedCommands(node), MemberProtocol.commands(node), SnapshotProtocol.commands(node))
+                .flatMap(List::stream)
                 .toList();
     }
 
@@ -347,6 +348,7 @@ public final class LinkProtocol {
                 new Call(SET_OWNER, LinkJson.encode(owner).put("session", session.toString()));
             case Message.Stamp(Nonce session, long stamp) ->
                 new Call(STAMP, tick(session).put("stamp", stamp));
+            case Message.AboutSnapshots it -> SnapshotProtocol.encode(it);
             case Message.Stopping stopping -> MemberProtocol.encode(stopping);
             case Message.SweepMarks sweep -> MemberProtocol.encode(sweep);
             case Message.HandOver handOver -> MemberProtocol.encode(handOver);
@@ -394,6 +396,7 @@ public final class LinkProtocol {
                         MemberProtocol.view(value.get("member")));
             case Message.Join _ -> new Message.Joined(nonce(value, "session"), diverged(value));
             case Message.Name _ -> MemberProtocol.named(value);
+            case Message.ListSnapshots _ -> SnapshotProtocol.list(value);
             case Message.Checkpoint _, Message.Leave _ -> new Message.Checkpointed(integer(value, "epoch"));
             case Message.PeerStale _,
                     Message.TakeOver _,
@@ -401,6 +404,7 @@ public final class LinkProtocol {
                     Message.Grow _,
                     Message.Stamp _,
                     Message.Stopping _,
+                    Message.AboutSnapshots _,
                     Message.SweepMarks _,
                     Message.HandOver _ -> new Message.Acknowledged();
         };
@@ -416,6 +420,7 @@ public final class LinkProtocol {
             case Message.Known known -> encode(known);
             case Message.Joined(Nonce session, Optional<Diverged> marks) ->
                 withMarks(Json.object().put("session", session.toString()), marks);
+            case Message.SnapshotList list -> SnapshotProtocol.encode(list);
             case Message.Named named -> MemberProtocol.encode(named);
             case Message.Checkpointed(long epoch) -> Json.object().put("epoch", epoch);
             case Message.Acknowledged() -> Json.object();

@@ -10,12 +10,15 @@ import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.Refusal;
+import dev.lockstep.colo.machine.SnapshotPhase;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.nbd.Address;
@@ -117,6 +120,12 @@ class LinkProtocolTest {
                                 OptionalLong.of(12)))));
         check(new Message.Stamp(A, 13), new Message.Acknowledged());
         check(new Message.Stopping(A), new Message.Acknowledged());
+        Membership reverting = Membership.first("a", List.of(new Member("a", "a:1", "a:2")), 0)
+                .with(new Membership.Snapshots(2, Optional.of(B)));
+        check(new Message.Announce(A, reverting), new Message.Acknowledged());
+        check(new Message.TakeSnapshot(A, 7, SnapshotPhase.CUT, B, Optional.of("b")), new Message.Acknowledged());
+        check(new Message.CutAnchor(A, "b", "c"), new Message.Acknowledged());
+        check(new Message.ListSnapshots(), new Message.SnapshotList(List.of(A, B), Optional.of(A)));
         check(new Message.TakeOver(A, 4, true), new Message.Acknowledged());
         check(new Message.SetOwner(A, new Ownership(7, B)), new Message.Acknowledged());
         for (SyncMode sync : SyncMode.values()) {

@@ -82,6 +82,33 @@ public sealed interface Action {
     /// Long: repeats the kind of request that the local disk failed, without changing its content.
     record TestDisk(long ticket) implements Action {}
 
+    /// Long, primary: waits until no request of the held guest is in flight, and until the members' disks are equal
+    /// after a failed write. It does not flush, and fails if the guest is opened first.
+    record Quiesce(long ticket) implements Action {}
+
+    /// A long action on a member's journal. One that changes the journal posts an [Event.HistoryChanged] before it
+    /// ends.
+    sealed interface OnJournal extends Action {
+        long ticket();
+    }
+
+    /// Runs a phase of a snapshot on the local disk.
+    ///
+    /// @param anchor whether the boundary stays hidden after its commit
+    record TakeSnapshot(long ticket, SnapshotPhase phase, Nonce id, boolean anchor) implements OnJournal {}
+
+    /// Removes a boundary, and keeps all others readable.
+    record DeleteBoundary(long ticket, Nonce id) implements OnJournal {}
+
+    /// Adds snapshots of another member, and loses no local one.
+    ///
+    /// @param anchor a later boundary with the same content on both members
+    record CopySnapshots(long ticket, String holder, Nonce anchor, Set<Nonce> ids) implements OnJournal {}
+
+    /// Primary: waits for the last requests of the clients. It then writes the blocks that have changed since a
+    /// snapshot back, and flushes, as a client would.
+    record Revert(long ticket, Nonce id) implements OnJournal {}
+
     /// Primary: asks for one [Event.Written].
     record WatchWrites() implements Action {}
 

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import java.util.List;
 import java.util.Optional;
 
 /// An input of the state machine. A node handles one event at a time.
@@ -76,6 +77,10 @@ public sealed interface Event {
     /// Primary: a write or a flush of a client has completed, for the first time since the promotion or since the last
     /// [Action.WatchWrites].
     record Written() implements Event {}
+
+    /// Member: the boundaries of its journal, oldest first. The runtime reports them at the start and after each
+    /// change.
+    record HistoryChanged(List<Boundary> history) implements Event {}
 
     /// The peer sent a request, to be answered under the number `call`.
     record PeerRequest(long call, Message.Request request) implements Event {}

@@ -18,6 +18,7 @@ import java.util.stream.Stream;
 /// @param newcomers the members that have never been in sync
 /// @param minReplicas below how many members in sync writes wait; 0 for the default, or [#ALL]
 /// @param writers the hosts whose clients may write; empty for all
+/// @param snapshots empty until the volume's first snapshot. Release ab7866c3 rejects a record that has it
 public record Membership(
         long version,
         String primary,
@@ -25,7 +26,15 @@ public record Membership(
         Set<String> inSync,
         Set<String> newcomers,
         int minReplicas,
-        Set<String> writers) {
+        Set<String> writers,
+        Optional<Snapshots> snapshots) {
+    /// The state of a volume whose members may have journals.
+    ///
+    /// @param revertedAt the version of the record at which the last revert began; 0 if there has been none
+    /// @param revertTo the snapshot that the volume is being reverted to
+    /// @hidden
+    public record Snapshots(long revertedAt, Optional<Nonce> revertTo) {}
+
     /// The most members that a volume keeps. One more is allowed as a newcomer, so that a replica can move.
     public static final int MEMBERS_MAX = 5;
 
@@ -60,10 +69,22 @@ public record Membership(
                 "the minimum number of replicas must be between 1 and the number of members");
         check(writers.stream().allMatch(WRITER.asMatchPredicate()), "the name of a host that may write is invalid");
         check(
-                text(version, primary, members, inSync, newcomers, minReplicas, writers)
+                text(version, primary, members, inSync, newcomers, minReplicas, writers, snapshots)
                                 .length()
                         <= TEXT_BYTES_MAX,
                 "the members' names and addresses are too long together; use shorter ones");
+    }
+
+    /// Creates the record of a volume without snapshots.
+    public Membership(
+            long version,
+            String primary,
+            List<Member> members,
+            Set<String> inSync,
+            Set<String> newcomers,
+            int minReplicas,
+            Set<String> writers) {
+        this(version, primary, members, inSync, newcomers, minReplicas, writers, Optional.empty());
     }
 
     private static void check(boolean valid, String message) {
@@ -109,7 +130,14 @@ public record Membership(
     /// @hidden
     public Membership next(String nextPrimary, Set<String> nextInSync) {
         return new Membership(
-                version + 1, nextPrimary, members, nextInSync, without(newcomers, nextInSync), minReplicas, writers);
+                version + 1,
+                nextPrimary,
+                members,
+                nextInSync,
+                without(newcomers, nextInSync),
+                minReplicas,
+                writers,
+                snapshots);
     }
 
     /// Returns the next version, with a newcomer.
@@ -119,7 +147,7 @@ public record Membership(
         List<Member> all = Stream.concat(members.stream(), Stream.of(member)).toList();
         Set<String> added = new TreeSet<>(newcomers);
         added.add(member.name());
-        return new Membership(version + 1, primary, all, inSync, added, minReplicas, writers);
+        return new Membership(version + 1, primary, all, inSync, added, minReplicas, writers, snapshots);
     }
 
     /// Returns the next version, without a member.
@@ -135,14 +163,31 @@ public record Membership(
                 without(inSync, Set.of(name)),
                 without(newcomers, Set.of(name)),
                 minReplicas,
-                writers);
+                writers,
+                snapshots);
     }
 
     /// Returns the next version, with other settings.
     ///
     /// @hidden
     public Membership setting(int nextMinReplicas, Set<String> nextWriters) {
-        return new Membership(version + 1, primary, members, inSync, newcomers, nextMinReplicas, nextWriters);
+        return new Membership(
+                version + 1, primary, members, inSync, newcomers, nextMinReplicas, nextWriters, snapshots);
+    }
+
+    /// Returns the next version, with another state of the snapshots.
+    ///
+    /// @hidden
+    public Membership with(Snapshots next) {
+        return new Membership(
+                version + 1, primary, members, inSync, newcomers, minReplicas, writers, Optional.of(next));
+    }
+
+    /// Returns the snapshot that the volume is being reverted to.
+    ///
+    /// @hidden
+    public Optional<Nonce> revertTo() {
+        return snapshots.flatMap(Snapshots::revertTo);
     }
 
     private static Set<String> without(Set<String> names, Set<String> removed) {
@@ -153,9 +198,9 @@ public record Membership(
     ///
     ///     1 VERSION PRIMARY in-sync=A,B newcomers=C min=0 writers= members=A,LISTEN,MONITOR;B,...
     ///
-    /// The first number is the version of this format.
+    /// The first number is the version of this format. Format 2 adds ` reverted-at=VERSION revert-to=[ID]`.
     public String format() {
-        return text(version, primary, members, inSync, newcomers, minReplicas, writers);
+        return text(version, primary, members, inSync, newcomers, minReplicas, writers, snapshots);
     }
 
     private static String text(
@@ -165,19 +210,24 @@ public record Membership(
             Set<String> inSync,
             Set<String> newcomers,
             int minReplicas,
-            Set<String> writers) {
+            Set<String> writers,
+            Optional<Snapshots> snapshots) {
         return String.join(
-                " ",
-                "1",
-                Long.toString(version),
-                primary,
-                "in-sync=" + String.join(",", inSync),
-                "newcomers=" + String.join(",", newcomers),
-                "min=" + minReplicas,
-                "writers=" + String.join(",", writers),
-                members.stream()
-                        .map(it -> String.join(",", it.name(), it.listen(), it.monitor()))
-                        .collect(Collectors.joining(";", "members=", "")));
+                        " ",
+                        snapshots.isPresent() ? "2" : "1",
+                        Long.toString(version),
+                        primary,
+                        "in-sync=" + String.join(",", inSync),
+                        "newcomers=" + String.join(",", newcomers),
+                        "min=" + minReplicas,
+                        "writers=" + String.join(",", writers),
+                        members.stream()
+                                .map(it -> String.join(",", it.name(), it.listen(), it.monitor()))
+                                .collect(Collectors.joining(";", "members=", "")))
+                + snapshots
+                        .map(it -> " reverted-at=" + it.revertedAt() + " revert-to="
+                                + it.revertTo().map(Nonce::toString).orElse(""))
+                        .orElse("");
     }
 
     /// Reads what [#format] writes.
@@ -185,7 +235,10 @@ public record Membership(
     /// @throws IllegalArgumentException if the text is malformed
     public static Membership parse(String text) {
         List<String> words = List.of(text.split(" ", -1));
-        check(words.size() == FIELDS + 1 && words.getFirst().equals("1"), "not a membership record of format 1");
+        boolean hasSnapshots = words.size() == FIELDS + 3 && words.getFirst().equals("2");
+        check(
+                hasSnapshots || (words.size() == FIELDS + 1 && words.getFirst().equals("1")),
+                "not a membership record of format 1 or 2");
         List<Member> members = new ArrayList<>();
         for (String member : value(words.get(FIELDS), "members").split(";", -1)) {
             String[] parts = member.split(",", -1);
@@ -199,7 +252,14 @@ public record Membership(
                 names(words.get(3), "in-sync"),
                 names(words.get(4), "newcomers"),
                 Integer.parseInt(value(words.get(5), "min")),
-                names(words.get(6), "writers"));
+                names(words.get(6), "writers"),
+                hasSnapshots
+                        ? Optional.of(new Snapshots(
+                                Long.parseLong(value(words.get(FIELDS + 1), "reverted-at")),
+                                Optional.of(value(words.get(FIELDS + 2), "revert-to"))
+                                        .filter(id -> !id.isEmpty())
+                                        .map(Nonce::parse)))
+                        : Optional.empty());
     }
 
     private static String value(String word, String key) {

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.Set;
@@ -143,6 +144,30 @@ public sealed interface Message {
 
     /// Notifies the primary that a member is about to stop. It replies when the marks of the idle regions are cleared.
     record Stopping(Nonce session) implements Request {}
+
+    /// A request that a member handles at once, beside its operation.
+    sealed interface AboutSnapshots extends Request {}
+
+    /// Has a secondary store the membership record.
+    record Announce(Nonce session, Membership membership) implements AboutSnapshots {}
+
+    /// Has a secondary run a phase of a snapshot.
+    ///
+    /// @param attempt increases with each attempt of the session
+    /// @param anchorFor the member that copies snapshots up to this boundary; empty for a snapshot
+    record TakeSnapshot(Nonce session, long attempt, SnapshotPhase phase, Nonce id, Optional<String> anchorFor)
+            implements AboutSnapshots {}
+
+    /// Asks the primary for a hidden boundary on a member and on the holder of snapshots that it lacks.
+    record CutAnchor(Nonce id, String member, String holder) implements AboutSnapshots {}
+
+    /// Asks a member in either role for its snapshots, answered by [SnapshotList].
+    record ListSnapshots() implements AboutSnapshots {}
+
+    /// The snapshots that a member can supply.
+    ///
+    /// @param anchor the anchor of the copy that the member itself is making
+    record SnapshotList(List<Nonce> ids, Optional<Nonce> anchor) implements Reply {}
 
     /// Asks a member to become the primary. The sender has stopped serving under this record.
     ///

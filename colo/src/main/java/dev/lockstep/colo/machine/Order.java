@@ -48,6 +48,31 @@ public sealed interface Order {
     /// Sets [Membership#writers].
     record SetWriters(Set<String> hosts) implements Change {}
 
+    /// Raises the format of the record, so that the members may have journals.
+    record AllowSnapshots() implements Change {}
+
+    /// Records the intent to revert the volume, which the primary then carries out.
+    ///
+    /// @param snapshot empty to give up a revert, and to serve the disk as it is
+    record Revert(Optional<Nonce> snapshot) implements Change {}
+
+    /// An order that a member carries out at once, beside its operation.
+    sealed interface AboutSnapshots extends Order {}
+
+    /// Primary: runs a phase of a snapshot. [SnapshotPhase#FLUSH] continues with the commit.
+    record TakeSnapshot(SnapshotPhase phase, Nonce id) implements AboutSnapshots {}
+
+    /// Passes the catalog's snapshots to a member.
+    ///
+    /// @param wanted the complete snapshots, which the member copies if it lacks them
+    /// @param deleted the snapshots that it removes
+    record Retain(Set<Nonce> wanted, Set<Nonce> deleted) implements AboutSnapshots {
+        public Retain {
+            wanted = Set.copyOf(wanted);
+            deleted = Set.copyOf(deleted);
+        }
+    }
+
     /// Grows a disk on both nodes.
     ///
     /// @param disk the disk's name; empty for the only one

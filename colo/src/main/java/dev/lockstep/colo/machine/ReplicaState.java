@@ -68,6 +68,21 @@ public interface ReplicaState {
         return Optional.empty();
     }
 
+    /// Whether a primary keeps its clients away, because the volume is being reverted.
+    default boolean isReverting() {
+        return false;
+    }
+
+    /// Returns why a snapshot cannot be prepared on this node now.
+    default Optional<String> snapshotObstacle() {
+        return Optional.of("a pair has no snapshots");
+    }
+
+    /// Returns why the last copy, deletion or revert of a snapshot failed, until one succeeds.
+    default Optional<String> snapshotError() {
+        return Optional.empty();
+    }
+
     Role role();
 
     State state();

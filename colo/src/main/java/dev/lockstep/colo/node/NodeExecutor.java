@@ -50,6 +50,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final SecondaryExecutor.Host host;
     private final BlockDevice image;
     private final DiskDamage damage;
+    private final NodeJournal journal;
     private final WatchedDisk watch;
     private final PeerConnection peer;
     private final NodeReporter reporter;
@@ -95,6 +96,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         resyncRate = options.resyncRate;
         image = options.imageLayer.over(nodes.disk());
         damage = new DiskDamage(options.disks, nodes, stateFile, this::post);
+        journal = new NodeJournal();
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, damage, this::flushPeer);
         if (hosting != null) {
             watch.shareEventLoops();
@@ -174,6 +176,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (primary != null) {
             primary.applyResyncRate();
         }
+    }
+
+    NodeJournal journal() {
+        return journal;
     }
 
     DiskDamage damage() {
@@ -261,6 +267,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         switch (action) {
             case Action.Send(long call, String member, Message.Request request) -> peer.send(call, member, request);
             case Action.Demote(long ticket) -> demote(ticket);
+            case Action.OnJournal it ->
+                post(new Event.Failed(it.ticket(), Event.FailureSource.LOCAL, "this node has no journal"));
             case Action.Grow grow -> grow(grow);
             case Action.TestDisk(long ticket)
             when damage.pending().isPresent() -> {

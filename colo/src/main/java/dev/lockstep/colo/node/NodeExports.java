@@ -74,6 +74,10 @@ final class NodeExports implements HostVolume.Replica {
 
     private volatile @Nullable Gate edge;
     private volatile @Nullable PrimaryVolume primary;
+
+    /// The volume that this node has served last, if it has stopped serving one.
+    private volatile @Nullable PrimaryVolume retired;
+
     private volatile boolean hasPath;
 
     /// @param hosting null if the node has listeners of its own
@@ -272,7 +276,7 @@ final class NodeExports implements HostVolume.Replica {
         node.name().ifPresent(volume::setHost);
         node.membership().ifPresent(record -> forwarder.follow(record.version(), record.members()));
         boolean isPrimary = hasPath && node.role() == Role.PRIMARY && node.state() != State.FAILED;
-        if (!isPrimary) {
+        if (!isPrimary || node.isReverting()) {
             endRoute(volume);
         } else if (node.durableIdentity().isPresent() && (current != null || isServing(node))) {
             if (current == null) {
@@ -280,6 +284,7 @@ final class NodeExports implements HostVolume.Replica {
                 primary = current;
                 offerDisks(volume);
             }
+            volume.noteRevert(current.revertedAt());
             volume.useRoute(current, node.durableIdentity().get(), node.owner(), System.nanoTime());
             current.update();
             protocol.stateChanged();
@@ -291,6 +296,7 @@ final class NodeExports implements HostVolume.Replica {
         PrimaryVolume current = primary;
         if (current != null) {
             primary = null;
+            retired = current;
             monitor.markChanged();
             current.close();
             routed.endRoute(current);
@@ -309,6 +315,19 @@ final class NodeExports implements HostVolume.Replica {
         if (current != null) {
             current.awaitFenced();
         }
+    }
+
+    /// Returns the edge of a primary that has stopped serving its clients, when their last write has completed.
+    Gate awaitUnused() throws BlockException, InterruptedException {
+        Gate current = edge;
+        PrimaryVolume last = retired;
+        if (last != null) {
+            last.awaitFenced();
+        }
+        if (current == null) {
+            throw new BlockException(BlockException.Kind.GONE, "the node is changing its role or its disk's size");
+        }
+        return current;
     }
 
     boolean hasClients() {
@@ -331,6 +350,9 @@ final class NodeExports implements HostVolume.Replica {
     @Override
     public Optional<String> refusal() {
         ReplicaState node = actor.get().node();
+        if (node.isReverting()) {
+            return Optional.of("the volume is being reverted to a snapshot; try again when that has finished");
+        }
         if (forwarder != null) {
             return node.role() == Role.SECONDARY && forwarder.isUnsupported()
                     ? Optional.of(
@@ -351,6 +373,9 @@ final class NodeExports implements HostVolume.Replica {
         }
         if (node.holdReason().isPresent()) {
             return node.holdReason().get();
+        }
+        if (node.isReverting()) {
+            return "the revert to a snapshot";
         }
         if (node.holdsWrites()) {
             return node.settings().arbitrated() && node.settings().onPeerLoss() == OnPeerLoss.CONTINUE

@@ -333,6 +333,13 @@ public final class ReplicaNode implements Side {
         return actor.node().copyStatus();
     }
 
+    /// Returns the snapshots of a member.
+    ///
+    /// @hidden
+    public ReplicaSnapshots snapshots() {
+        return new ReplicaSnapshots(options.name, actor, executor.journal());
+    }
+
     /// Gives a running pair a membership record with its two nodes.
     ///
     /// @hidden

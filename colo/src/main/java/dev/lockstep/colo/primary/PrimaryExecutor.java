@@ -179,6 +179,7 @@ public final class PrimaryExecutor implements AutoCloseable {
                 inBackground(ticket, () -> flushMembers(ticket, members));
             case Action.SweepMarks(long ticket) -> inBackground(ticket, () -> sweep(ticket));
             case Action.Drain drain -> inBackground(drain.ticket(), () -> drain(drain.ticket()));
+            case Action.Quiesce(long ticket) -> inBackground(ticket, () -> quiesce(ticket));
             case Action.Attach(long ticket, String member, Nonce session) -> {
                 sessions.expect(session, member);
                 inBackground(ticket, () -> attach(ticket, member, session));
@@ -281,6 +282,14 @@ public final class PrimaryExecutor implements AutoCloseable {
         ReplicatedRequest flush = pair.flush(pair.peers());
         pauses.flushed();
         endFlush(ticket, flush, tracking().rules().flushNeedsPeers());
+    }
+
+    private void quiesce(long ticket) throws BlockException {
+        if (!guest.gate().awaitQuiet()) {
+            throw new BlockException(Kind.GONE, "the guest was resumed before it was drained");
+        }
+        pair.reconcile();
+        post.accept(new Event.Done(ticket));
     }
 
     private void flushAttached(long ticket) {

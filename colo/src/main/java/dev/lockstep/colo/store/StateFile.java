@@ -9,6 +9,7 @@ import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Lineage;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import java.io.IOException;
@@ -53,6 +54,10 @@ public final class StateFile implements AutoCloseable {
     private long stamp;
     private final Nonce nodeId;
     private long modifiedMillis;
+
+    /// Whether both slots are known to hold a membership record with snapshots.
+    private boolean storedSnapshots;
+
     private @Nullable IOException broken;
 
     private DiskIdentity identity;
@@ -241,7 +246,13 @@ public final class StateFile implements AutoCloseable {
             } else if (disk == DiskIdentity.CHANGED) {
                 lockFile.disown();
             }
-            // The first record goes into every slot, so that no later one takes more space.
+            // The first record goes into every slot, so that no later one takes more space. So does the first of a
+            // process that has snapshots, because an earlier release would fall back to a slot that it can read.
+            boolean hasSnapshots = nextEnrolment
+                    .flatMap(Enrolment::membership)
+                    .flatMap(Membership::snapshots)
+                    .isPresent();
+            long last = Math.max(SLOTS, sequence + (hasSnapshots && !storedSnapshots ? SLOTS : 1));
             do {
                 Path slot = slot(path, (int) (sequence % SLOTS));
                 write(
@@ -249,7 +260,8 @@ public final class StateFile implements AutoCloseable {
                         new Slot(sequence + 1, next, nextOwner, nextEnrolment, nextStamp, Optional.of(nodeId))
                                 .padded());
                 sequence++;
-            } while (sequence < SLOTS);
+            } while (sequence < last);
+            storedSnapshots = hasSnapshots;
             record = Optional.of(next);
             owner = nextOwner;
             enrolment = nextEnrolment;

@@ -219,6 +219,7 @@ public final class Forwarder implements AutoCloseable {
                 volume.offer(offer.disks());
                 LOG.info("{}: requests are forwarded to {}", pair, candidate.peer.monitor());
             }
+            volume.noteRevert(offer.revertedAt());
             volume.useRoute(current, offer.identity(), offer.owner(), observedNanos);
         } finally {
             lock.unlock();

@@ -10,6 +10,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Ownership;
@@ -88,6 +89,15 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         return actor.node().durableIdentity().orElseThrow().generation();
     }
 
+    /// Returns the version of the membership record at which the volume's last revert began, or 0.
+    public long revertedAt() {
+        return actor.node()
+                .membership()
+                .flatMap(Membership::snapshots)
+                .map(Membership.Snapshots::revertedAt)
+                .orElse(0L);
+    }
+
     /// Returns the token of the exports for reads.
     Nonce token() {
         return readers.token();
@@ -108,11 +118,12 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     }
 
     /// Returns when no host outside the membership record's writers has a write channel or a write in flight.
+    /// After [#close], that applies to every host.
     public void awaitFenced() throws InterruptedException {
         changingWriter.acquire();
         try {
             OpenWriter open = writer;
-            if (open != null && !mayWrite(open.host())) {
+            if (open != null && (closed || !mayWrite(open.host()))) {
                 fence(open);
                 open.gates().forEach(Gate::drain);
             }
@@ -171,6 +182,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
         if (closed
                 || node.role() != Role.PRIMARY
                 || node.holdsWrites()
+                || node.isReverting()
                 || !identity.generation().equals(current.generation())) {
             return null;
         }
@@ -181,7 +193,8 @@ public final class PrimaryVolume implements Route, AutoCloseable {
                 identity,
                 node.owner(),
                 disks.stream().map(VolumeDisk::describe).toList(),
-                true);
+                true,
+                revertedAt());
     }
 
     @Override

@@ -86,6 +86,9 @@ public final class Volume implements AutoCloseable {
     /// The history of the last primary that a route led to.
     private @Nullable Identity history;
 
+    /// The last revert that a primary has reported. Guarded by `lock`.
+    private long revertedAt;
+
     /// The connections that own the volume or are about to acquire it; null if there are none.
     private volatile @Nullable ClientGroup group;
 
@@ -202,6 +205,26 @@ public final class Volume implements AutoCloseable {
             lock.unlock();
         }
         routeChanged.signal();
+    }
+
+    /// Receives a primary's last revert, before its route is used. A revert disconnects the clients that have used the
+    /// disk before it, which the primary did not know of, because their caches no longer match the disk.
+    public void noteRevert(long version) {
+        lock.lock();
+        try {
+            if (version != revertedAt) {
+                revertedAt = version;
+                if (clients.stream().anyMatch(VolumeClient::hasUsedDisk)) {
+                    disconnectClients("it has been reverted to a snapshot");
+                }
+                // The revert has replaced these writes.
+                sharedDisks.values().stream()
+                        .map(SharedDisk::unflushed)
+                        .forEach(it -> it.completeFlush(it.beginFlush(), routeNumber));
+            }
+        } finally {
+            lock.unlock();
+        }
     }
 
     private boolean isCurrent(Route route) {
@@ -330,6 +353,7 @@ public final class Volume implements AutoCloseable {
             if (verifies) {
                 verify(client, current);
             } else if (attempt(client, current, write, request)) {
+                client.noteUse();
                 return;
             }
         }

@@ -34,6 +34,9 @@ final class VolumeClient implements BlockDevice {
     /// open while a group of its host owned the volume.
     private final AtomicReference<@Nullable ClientGroup> group = new AtomicReference<>();
 
+    /// Whether a request has completed.
+    private volatile boolean usedDisk;
+
     private volatile boolean closed;
 
     VolumeClient(Volume volume, int disk, VolumeDisk.Description described) {
@@ -113,6 +116,16 @@ final class VolumeClient implements BlockDevice {
         Objects.requireNonNull(group.get()).dropWriter(failed);
     }
 
+    void noteUse() {
+        if (!usedDisk) {
+            usedDisk = true;
+        }
+    }
+
+    boolean hasUsedDisk() {
+        return usedDisk;
+    }
+
     boolean isClosed() {
         return closed;
     }
@@ -143,10 +156,12 @@ final class VolumeClient implements BlockDevice {
         target.position(target.limit());
     }
 
-    /// Returns the binding on which a request may be tried without blocking, or null.
+    /// Returns the binding on which a request may be tried without blocking, or null. The first request blocks.
     private Volume.@Nullable Binding inlineBinding() {
         Volume.Binding local = volume.localBinding();
-        return closed || unflushed.needsVerification() || unflushed.areLostSince(firstRoute) ? null : local;
+        return closed || !usedDisk || unflushed.needsVerification() || unflushed.areLostSince(firstRoute)
+                ? null
+                : local;
     }
 
     @Override

@@ -44,13 +44,15 @@ public final class VolumeProtocol {
     /// @param token names the exports for reads; it changes with the generation, and when the disks are resized
     /// @param writeToken names the exports of the open write channel, if another host has it
     /// @param checksHosts whether `colo-acquire-volume` takes `host`; an earlier release rejects that argument
+    /// @param revertedAt changes with each revert to a snapshot
     record Offer(
             Nonce token,
             Optional<Nonce> writeToken,
             Identity identity,
             Optional<Ownership> owner,
             List<VolumeDisk.Description> disks,
-            boolean checksHosts) {}
+            boolean checksHosts,
+            long revertedAt) {}
 
     /// The members that a node knows.
     record Members(long version, List<Member> members) {}
@@ -150,7 +152,7 @@ public final class VolumeProtocol {
         });
         if (offer != null) {
             json.put("token", offer.token().toString()).set("identity", LinkJson.encode(offer.identity()));
-            json.put("checks-hosts", offer.checksHosts());
+            json.put("checks-hosts", offer.checksHosts()).put("reverted-at", offer.revertedAt());
             offer.writeToken().ifPresent(token -> json.put("write-token", token.toString()));
             offer.owner().ifPresent(owner -> json.set("owner", LinkJson.encode(owner)));
             ArrayNode disks = json.putArray("disks");
@@ -235,6 +237,7 @@ public final class VolumeProtocol {
                 LinkJson.identity(LinkJson.member(json, "identity")),
                 LinkJson.ownership(json.get("owner")),
                 disks,
-                json.path("checks-hosts").asBoolean()));
+                json.path("checks-hosts").asBoolean(),
+                json.path("reverted-at").asLong()));
     }
 }

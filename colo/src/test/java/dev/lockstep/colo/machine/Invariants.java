@@ -374,7 +374,13 @@ final class Invariants {
                                 || host.is(Role.SECONDARY)
                                 || world.peer(host).stored.isPresent(),
                         "a switchover that succeeds has demoted the node");
-            case Order.Resync _, Order.Quit _, Order.Resize _, Order.Acquire _, Order.Supervise _, Order.Change _ -> {}
+            case Order.Resync _,
+                    Order.Quit _,
+                    Order.Resize _,
+                    Order.Acquire _,
+                    Order.Supervise _,
+                    Order.Change _,
+                    Order.AboutSnapshots _ -> {}
         }
     }
 

@@ -71,6 +71,8 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                     Action.SweepMarks _,
                     Action.CopyBack _,
                     Action.TestDisk _,
+                    Action.Quiesce _,
+                    Action.OnJournal _,
                     Action.AskArbiter _ -> host.pending.add(action);
             case Action.ReplaceMembership it -> {
                 world.invariants.proposes(host, it.next());

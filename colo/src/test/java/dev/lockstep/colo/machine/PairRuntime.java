@@ -43,8 +43,11 @@ final class PairRuntime extends SimulatedRuntime<PairHost> {
                 host.pending.add(it);
             }
             case Action.TestDisk it -> host.pending.add(it);
-            case Action.FlushMembers _, Action.SweepMarks _, Action.ReplaceMembership _ ->
-                throw new Violation("a pair has no members");
+            case Action.FlushMembers _,
+                    Action.SweepMarks _,
+                    Action.ReplaceMembership _,
+                    Action.Quiesce _,
+                    Action.OnJournal _ -> throw new Violation("a pair has no members");
             case Action.Demote it -> retirePath(host, it);
             case Action.Grow it -> retirePath(host, it);
             case Action.DisconnectClients it -> host.guestAttached = false;

@@ -34,12 +34,12 @@ public final class SecondarySession {
     private SecondarySession() {}
 
     /// Whether this node is the secondary of a session.
-    static boolean isCurrent(Transition<?> t, Nonce session) {
+    public static boolean isCurrent(Transition<?> t, Nonce session) {
         return t.node.role == Role.SECONDARY && t.peer.session.equals(Optional.of(session));
     }
 
     /// Stores the node's state, and then answers a request of the current session.
-    static void confirmWhenStored(Transition<?> t, long call) {
+    public static void confirmWhenStored(Transition<?> t, long call) {
         Confirmation added = new Confirmation(t.store(t.record()), call, t.peer.session.orElseThrow());
         t.node.confirmations =
                 Stream.concat(t.node.confirmations.stream(), Stream.of(added)).toList();

@@ -2,6 +2,7 @@ package dev.lockstep.colo.machine.members;
 
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.machine.WriteLoss;
@@ -76,7 +77,8 @@ final class InSyncSet {
         return stored ? Optional.empty() : Optional.of("the state file");
     }
 
-    private static int minimum(MemberState node) {
+    /// Returns how many members must have a write or a snapshot.
+    static int minimum(MemberState node) {
         return node.recording.overridden ? 1 : node.membership.orElseThrow().minimum();
     }
 
@@ -86,7 +88,7 @@ final class InSyncSet {
         if (pending.isPresent()) {
             PeerState.Attempt attempt = pending.get().attempt();
             if (attempt.call() == 0 && t.nanos - attempt.triedNanos() >= Timing.PROBE_NANOS) {
-                propose(t, pending.get().next(), Requester.SELF);
+                propose(t, pending.get().next());
             }
             return;
         }
@@ -94,11 +96,11 @@ final class InSyncSet {
         Set<String> wanted = wanted(t);
         int configured = Math.min(t.settings.minReplicas(), record.members().size());
         if (!wanted.equals(record.inSync())) {
-            propose(t, record.next(t.name(), wanted), Requester.SELF);
+            propose(t, record.next(t.name(), wanted));
         } else if (configured != 0 && configured != record.minReplicas()) {
-            propose(t, record.setting(configured, record.writers()), Requester.SELF);
+            propose(t, record.setting(configured, record.writers()));
         } else if (t.node.recording.regression.isPresent()) {
-            propose(t, record, Requester.SELF);
+            propose(t, record);
         } else if (t.node.recording.overridden && required(t).size() >= record.minimum()) {
             t.node.recording.overridden = false;
         }
@@ -126,6 +128,11 @@ final class InSyncSet {
         return wanted;
     }
 
+    /// Submits a change that the primary has decided on itself.
+    static void propose(MemberTransition t, Membership next) {
+        propose(t, next, Requester.SELF);
+    }
+
     private static void propose(MemberTransition t, Membership next, Requester requester) {
         boolean mayRestore = t.node.recording.overridden || grantsLease(t.node, t.nanos);
         long _ = MembershipUpdates.propose(t, t.record().identity(), next, requester, mayRestore, Optional.empty());
@@ -136,7 +143,8 @@ final class InSyncSet {
         try {
             changed(t, order).ifPresentOrElse(next -> propose(t, next, requester), () -> t.accept(requester));
         } catch (IllegalArgumentException e) {
-            t.reject(requester, "cannot change the members: " + e.getMessage());
+            boolean isAboutMembers = !(order instanceof Order.AllowSnapshots || order instanceof Order.Revert);
+            t.reject(requester, (isAboutMembers ? "cannot change the members: " : "") + e.getMessage());
         }
     }
 
@@ -145,6 +153,8 @@ final class InSyncSet {
         Membership record = t.membership();
         return switch (order) {
             case Order.Convert _ -> Optional.empty();
+            case Order.AllowSnapshots _ -> Revert.allowingSnapshots(t);
+            case Order.Revert(Optional<Nonce> snapshot) -> Revert.intending(t, snapshot);
             case Order.AddMember(Member member) ->
                 record.members().contains(member) ? Optional.empty() : Optional.of(record.adding(member));
             case Order.RemoveMember(String name, boolean force) ->

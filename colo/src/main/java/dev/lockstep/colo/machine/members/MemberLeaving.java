@@ -22,6 +22,7 @@ final class MemberLeaving {
     private MemberLeaving() {}
 
     static void begin(MemberTransition t, Requester requester, Order order) {
+        SnapshotCreation.abort(t, "the primary is being stopped, switched over or resized");
         Optional<String> hold = InSyncSet.holdReason(t.node);
         if (hold.isPresent()) {
             giveUp(t, requester, order, "writes are waiting for " + hold.get());

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine.members;
 
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Timing;
@@ -54,6 +55,11 @@ public final class MemberPeer extends PeerState {
 
     /// Whether the member's disk was equal to this one at a switchover, and nothing has been written since.
     public boolean equalAtSwitchover;
+
+    /// The state of the snapshots that was last sent in this session, and the number of that call until it is answered.
+    Optional<Membership.Snapshots> announced = Optional.empty();
+
+    long announceCall;
 
     /// The session that the last sweep has flushed.
     Optional<Nonce> sweptSession = Optional.empty();

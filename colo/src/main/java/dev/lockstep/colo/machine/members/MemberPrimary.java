@@ -61,6 +61,7 @@ final class MemberPrimary {
         t.node.recording.proposal = Optional.empty();
         t.node.recording.overridden = false;
         FinalSweeps.end(t);
+        Snapshots.endAsPrimary(t, reason);
     }
 
     static void handle(MemberTransition t, Event event) {
@@ -137,7 +138,7 @@ final class MemberPrimary {
             case Order.Quit order when FinalSweeps.delays(t, order) -> t.defer(command);
             case Order.Switchover _, Order.Resize _, Order.Quit _ -> MemberLeaving.begin(t, requester, command.order());
             case Order.Supervise _ -> t.reject(requester, MemberSecondary.NOT_SUPERVISED);
-            case Order.Acquire _ -> throw new IllegalStateException("handled in every role");
+            case Order.Acquire _, Order.AboutSnapshots _ -> throw new IllegalStateException("handled in every role");
         }
     }
 

@@ -67,7 +67,8 @@ final class MemberSecondary {
                                 ? Refusal.of("the secondary is a member already; try again")
                                 : SecondarySession.OVER);
             case Message.Stopping _ -> t.reject(requester, SecondarySession.OVER);
-            case Message.SetOwner _, Message.Stamp _ -> throw new IllegalStateException("handled in every role");
+            case Message.SetOwner _, Message.Stamp _, Message.AboutSnapshots _ ->
+                throw new IllegalStateException("handled in every role");
         }
     }
 
@@ -153,7 +154,7 @@ final class MemberSecondary {
                 t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
             }
             case Order.Supervise _ -> t.reject(requester, NOT_SUPERVISED);
-            case Order.Acquire _ -> throw new IllegalStateException("handled in every role");
+            case Order.Acquire _, Order.AboutSnapshots _ -> throw new IllegalStateException("handled in every role");
         }
     }
 

@@ -168,6 +168,7 @@ final class MemberSession {
         Nonce session = member.join.orElseThrow().session();
         member.session = Optional.of(session);
         member.regions = joined.marks().map(Diverged::regions);
+        member.announced = member.admission().orElseThrow().membership().snapshots();
         member.force = false;
         member.error = Optional.empty();
         member.heard(t.nanos);
@@ -244,6 +245,7 @@ final class MemberSession {
         member.connected = false;
         member.required = false;
         member.ownerCall = 0;
+        member.announceCall = 0;
         Stamps.forget(member);
         member.replicatedOwner = Optional.empty();
         member.await(Stage.ABSENT, 0);

@@ -42,6 +42,9 @@ public final class MemberState extends NodeState {
     /// The exchange of the membership record with the arbiter and the state file.
     public Recording recording;
 
+    /// The journal's boundaries, and the work on them.
+    public SnapshotState snapshots;
+
     /// Secondary: whether it has every flushed write, but may differ from its primary in others.
     boolean reconciling;
 
@@ -75,6 +78,7 @@ public final class MemberState extends NodeState {
         lastSynced = lastSynced.filter(_ -> !tampered);
         membership = stored.enrolment().flatMap(Enrolment::membership);
         recording = new Recording(membership);
+        snapshots = new SnapshotState(nanos);
     }
 
     /// Creates the state of a pair's node that is about to adopt its first membership record.
@@ -84,12 +88,14 @@ public final class MemberState extends NodeState {
         hasServed = pair.role == Role.PRIMARY || pair.peer.everHeard;
         membership = Optional.empty();
         recording = new Recording(membership);
+        snapshots = new SnapshotState(tickedNanos);
     }
 
     @Override
     public MemberState copy() {
         MemberState copy = (MemberState) super.copy();
         copy.recording = recording.copy();
+        copy.snapshots = snapshots.copy();
         copy.members = new LinkedHashMap<>(members);
         copy.members.replaceAll((_, member) -> member.copy());
         return copy;
@@ -131,7 +137,22 @@ public final class MemberState extends NodeState {
 
     @Override
     public long nextClockNanos() {
-        return tickedNanos + clockSlackNanos;
+        return snapshots.attempt.isPresent() ? tickedNanos : tickedNanos + clockSlackNanos;
+    }
+
+    @Override
+    public boolean isReverting() {
+        return Revert.isInProgress(this);
+    }
+
+    @Override
+    public Optional<String> snapshotObstacle() {
+        return SnapshotCreation.obstacle(this);
+    }
+
+    @Override
+    public Optional<String> snapshotError() {
+        return snapshots.error;
     }
 
     @Override

@@ -60,7 +60,8 @@ public final class MemberTransition extends Transition<MemberState> {
 
     @Override
     public void handle(Event event) {
-        if (MembershipUpdates.handle(this, event)
+        if (Snapshots.handle(this, event)
+                || MembershipUpdates.handle(this, event)
                 || Sweep.handle(this, event)
                 || FinalSweeps.handle(this, event)
                 || Demotion.handle(this, event)) {
@@ -82,6 +83,7 @@ public final class MemberTransition extends Transition<MemberState> {
     @Override
     public void proceed(Event event) {
         MemberPrimary.proceed(this);
+        Snapshots.proceed(this);
     }
 
     @Override
@@ -164,7 +166,9 @@ public final class MemberTransition extends Transition<MemberState> {
 
     @Override
     protected boolean mayAdvanceStamp() {
-        return InSyncSet.holdReason(node).isEmpty() && !MemberLeaving.isEnding(this);
+        return InSyncSet.holdReason(node).isEmpty()
+                && !MemberLeaving.isEnding(this)
+                && !SnapshotCreation.isImminent(this);
     }
 
     /// Records in the new generation the stamp at which it begins.

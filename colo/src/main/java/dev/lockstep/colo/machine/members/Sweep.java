@@ -73,6 +73,7 @@ final class Sweep {
         }
         if (event instanceof Event.Clock
                 && t.node.sweepsLeft > 0
+                && !SnapshotCreation.isImminent(t)
                 && t.nanos - t.node.checkpointNanos >= Timing.SWEEP_NANOS) {
             beginIfReady(t);
         }

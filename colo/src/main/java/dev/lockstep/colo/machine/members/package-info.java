@@ -7,7 +7,8 @@
 /// - `Election` and `MemberPromotion`: when and how a secondary takes the primary role;
 /// - `MemberPrimary`, with a `MemberSession` for each member, and `MemberLeaving`;
 /// - `MemberSecondary` and `MemberAcceptance`;
-/// - `Sweep`: when the marks of the write-intent bitmaps are cleared.
+/// - `Sweep`: when the marks of the write-intent bitmaps are cleared;
+/// - `Snapshots`: their creation, copy and deletion, and `Revert`.
 @NullMarked
 package dev.lockstep.colo.machine.members;
 

@@ -140,7 +140,7 @@ final class SecondarySide {
                                 : SecondarySession.OVER);
             case Message.HandOver _ ->
                 t.reject(requester, "the secondary's disk is not up to date, or another member has been promoted");
-            case Message.Stopping _ -> t.reject(requester, SecondarySession.OVER);
+            case Message.Stopping _, Message.AboutSnapshots _ -> t.reject(requester, SecondarySession.OVER);
             case Message.Name _, Message.SetOwner _, Message.Stamp _ ->
                 throw new IllegalStateException("handled before the protocol");
         }
@@ -247,6 +247,7 @@ final class SecondarySide {
                 t.act(new Action.ShutGuest());
                 t.node.operation = new Operation.Stopping(fence(t, "the node was asked to stop"), requester);
             }
+            case Order.AboutSnapshots _ -> t.reject(requester, "a pair has no snapshots");
             case Order.Acquire _, Order.Supervise _ -> throw new IllegalStateException("handled in every role");
         }
     }
