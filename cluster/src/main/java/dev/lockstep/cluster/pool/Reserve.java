@@ -74,6 +74,35 @@ public final class Reserve {
         return new Gate(new Guard(disk));
     }
 
+    /// Checks that the replica's snapshots may take more space. It may block.
+    ///
+    /// @throws BlockException with `NO_SPACE` if they would allocate the reserve
+    public void admit(long bytes) throws BlockException {
+        if (!takeCredit(bytes) && bytes > measureRoom(bytes, pendingBytes.get())) {
+            rejectedNanos = OptionalLong.of(System.nanoTime());
+            throw new BlockException(
+                    BlockException.Kind.NO_SPACE,
+                    "No space left in the pool for the data of snapshots, apart from its reserve; "
+                            + "delete snapshots, or add space");
+        }
+    }
+
+    /// Renews the credit, and returns how much may be allocated.
+    ///
+    /// @param neededBytes what the caller may allocate
+    /// @param earlierBytes what the writes that began earlier may allocate
+    private long measureRoom(long neededBytes, long earlierBytes) throws BlockException {
+        Pool.Space now = calls.call(space::get);
+        Purpose current = purpose.get();
+        long reserve = now.reserveBytes();
+        long left = now.totalBytes() == 0 ? Long.MAX_VALUE : now.freeBytes() - earlierBytes;
+        borrowing = left - neededBytes < reserve && (borrowing || current == Purpose.RESYNC);
+        long limit = current == Purpose.COPY ? 2 * reserve : borrowing ? reserve / 2 : reserve;
+        creditBytes.set(Math.max(0, left - neededBytes - limit) / SHARES);
+        measuredNanos = System.nanoTime();
+        return Math.max(0, left - limit);
+    }
+
     /// Whether a write has lacked space in the last minute, and since the last [#reset].
     public boolean isExhausted() {
         return rejectedNanos.stream().anyMatch(it -> System.nanoTime() - it < EXHAUSTED_NANOS);
@@ -144,16 +173,9 @@ public final class Reserve {
 
         /// @param earlierBytes what the writes that began before this one may allocate
         private void admit(long offset, long length, long earlierBytes) throws BlockException {
-            Pool.Space now = calls.call(space::get);
-            Purpose current = purpose.get();
-            long reserve = now.reserveBytes();
-            long left = now.totalBytes() == 0 ? Long.MAX_VALUE : now.freeBytes() - earlierBytes;
             long needed = blockBytes(offset, length);
-            borrowing = left - needed < reserve && (borrowing || current == Purpose.RESYNC);
-            long limit = current == Purpose.COPY ? 2 * reserve : borrowing ? reserve / 2 : reserve;
-            creditBytes.set(Math.max(0, left - needed - limit) / SHARES);
-            measuredNanos = System.nanoTime();
-            if (left - needed < limit && holeBytes(offset, length) > Math.max(0, left - limit)) {
+            long room = measureRoom(needed, earlierBytes);
+            if (needed > room && holeBytes(offset, length) > room) {
                 throw BlockException.at(
                         BlockException.Kind.NO_SPACE,
                         this,

@@ -6,6 +6,7 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.RangeLock.Hold;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.repagent.ExtentCursor;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;

@@ -2,6 +2,7 @@ package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Export;
@@ -173,9 +174,9 @@ final class HubCommands {
     /// Returns the recovery point of a clone and the URIs of its disks.
     private JsonNode disks(WritableClone clone) {
         var answer = Json.object();
-        RecoveryPoint point = clone.start().start();
+        StartPoint point = clone.start().start();
         if (point != null) {
-            answer.set("point", point(point));
+            answer.set("point", point(RecoveryPoint.of(point)));
         }
         ArrayNode uris = answer.putArray("disks");
         ClientTls tls = hub.options().tls().client(hub.exportAddress());

@@ -2,8 +2,15 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.journal.OpenSegment;
+import dev.lockstep.block.journal.SavedRun;
+import dev.lockstep.block.journal.SealedSegment;
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.Segment.Span;
+import dev.lockstep.block.journal.SegmentDirectory;
+import dev.lockstep.block.journal.SegmentMerger;
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.repagent.ExtentCursor;
-import dev.lockstep.repagent.hub.Segment.Span;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -23,10 +30,10 @@ import org.jspecify.annotations.Nullable;
 /// The undo journal of a machine: a sequence of [Segment]s with before-images, of which the last is being written.
 /// One thread saves and confirms, one thread at a time merges, and any thread may read.
 final class Journal implements Closeable {
-    /// Limits the in-memory index of the open segment to about 25 MB.
+    /// Limits the in-memory index of the open segment to about 7 MB.
     private static final int RUNS_MAX = 256 << 10;
 
-    private final MachineDirectory directory;
+    private final SegmentDirectory directory;
     /// The segment being written; null after it has been sealed and before the next one exists.
     private @Nullable OpenSegment tail;
 
@@ -45,7 +52,7 @@ final class Journal implements Closeable {
     /// The pins that belong to writable clones.
     private final Map<Long, Integer> needed = new HashMap<>();
 
-    private Journal(MachineDirectory directory, List<SealedSegment> complete) {
+    private Journal(SegmentDirectory directory, List<SealedSegment> complete) {
         this.directory = directory;
         this.segments = List.copyOf(complete);
         if (!complete.isEmpty()) {
@@ -55,7 +62,7 @@ final class Journal implements Closeable {
     }
 
     /// Opens the journal, recovering from a crash if necessary.
-    static Journal open(MachineDirectory directory) throws IOException {
+    static Journal open(SegmentDirectory directory) throws IOException {
         return new Journal(directory, JournalFiles.complete(directory));
     }
 
@@ -71,7 +78,11 @@ final class Journal implements Closeable {
 
     /// Returns the recovery points, oldest first.
     List<RecoveryPoint> points() {
-        return segments.stream().map(Segment::start).filter(Objects::nonNull).toList();
+        return segments.stream()
+                .map(Segment::start)
+                .filter(Objects::nonNull)
+                .map(RecoveryPoint::of)
+                .toList();
     }
 
     /// Returns the time of the oldest recovery point, or `Instant.MAX` if there is none.
@@ -165,12 +176,12 @@ final class Journal implements Closeable {
         OpenSegment open = tail;
         boolean same = open != null && open.start() != null && open.runs() == 0;
         if (!same || !point.name().isEmpty()) {
-            OpenSegment _ = begin(point);
+            OpenSegment _ = begin(new StartPoint(point.sequence(), point.time(), point.quiesced(), point.name()));
         }
     }
 
     /// Seals the tail and starts a new segment. If there is no space, the next call resumes.
-    private OpenSegment begin(@Nullable RecoveryPoint point) throws IOException {
+    private OpenSegment begin(@Nullable StartPoint point) throws IOException {
         complete();
         OpenSegment fresh = OpenSegment.create(directory, Span.of(lastNumber + 1), point, confirmed);
         lastNumber++;
@@ -236,7 +247,7 @@ final class Journal implements Closeable {
         try {
             merged = SegmentMerger.merge(directory, span, some);
         } catch (NoSuchFileException e) {
-            checkWasRemoved(e);
+            Segment.checkWasRemoved(segments, e);
             throw e;
         }
         if (replace(some, List.of(merged))) {
@@ -279,26 +290,9 @@ final class Journal implements Closeable {
         }
     }
 
-    /// Checks that a file is missing because its segment was merged or dropped.
-    ///
-    /// @throws BlockException with `CORRUPT` if the segment is still part of the journal
-    void checkWasRemoved(NoSuchFileException missing) throws BlockException {
-        for (Segment segment : segments) {
-            if (String.valueOf(missing.getFile()).endsWith(segment.span().fileName())) {
-                throw segment.markDamaged(Segment.MISSING);
-            }
-        }
-    }
-
     /// Returns the segments from the one numbered `first` on, or an empty list if it is gone.
     List<Segment> since(long first) {
-        List<Segment> all = segments;
-        for (int index = 0; index < all.size(); index++) {
-            if (all.get(index).span().first() == first) {
-                return all.subList(index, all.size());
-            }
-        }
-        return List.of();
+        return Segment.since(segments, first);
     }
 
     /// Prevents the recovery point of a segment from being merged away.

@@ -1,6 +1,10 @@
 package dev.lockstep.repagent.hub;
 
-import dev.lockstep.repagent.hub.Segment.Span;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.journal.OpenSegment;
+import dev.lockstep.block.journal.SealedSegment;
+import dev.lockstep.block.journal.Segment.Span;
+import dev.lockstep.block.journal.SegmentDirectory;
 import java.io.IOException;
 import java.util.ArrayDeque;
 import java.util.Comparator;
@@ -21,7 +25,7 @@ final class JournalFiles {
     /// Returns the segments, oldest first and without gaps, and deletes the other segment files.
     ///
     /// @throws IOException also if a segment is damaged
-    static List<SealedSegment> complete(MachineDirectory directory) throws IOException {
+    static List<SealedSegment> complete(SegmentDirectory directory) throws IOException {
         List<Span> spans = directory.names().stream()
                 .map(Span::parse)
                 .filter(Objects::nonNull)
@@ -36,7 +40,9 @@ final class JournalFiles {
                 segment = follows ? complete(directory, span, spans, found.isEmpty()) : null;
             } catch (InternalError e) {
                 // The JVM throws this for an I/O error in a mapped file.
-                throw new IOException(span.damaged().getMessage(), e);
+                throw damaged(span, e);
+            } catch (BlockException e) {
+                throw e.kind() == BlockException.Kind.CORRUPT ? damaged(span, e) : e;
             }
             if (segment == null) {
                 LOG.info("deleting {}, which is not part of the journal", span.fileName());
@@ -48,10 +54,18 @@ final class JournalFiles {
         return List.copyOf(found);
     }
 
+    private static IOException damaged(Span span, Throwable cause) {
+        return new IOException(
+                ("%s in the machine's directory is damaged. Restore the file, or delete it and all older undo "
+                                + "files, which discards the recovery points up to it")
+                        .formatted(span.fileName()),
+                cause);
+    }
+
     /// Opens a segment and seals it if necessary. A crash can leave the newest segment unsealed, or a merged one
     /// whose inputs still exist. Any other segment must be complete.
     private static @Nullable SealedSegment complete(
-            MachineDirectory directory, Span span, List<Span> all, boolean isNewest) throws IOException {
+            SegmentDirectory directory, Span span, List<Span> all, boolean isNewest) throws IOException {
         SealedSegment complete = SealedSegment.open(directory, span);
         if (complete != null) {
             return complete;

@@ -1,6 +1,7 @@
 package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.journal.Damage;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.repagent.Message;
 import java.util.List;

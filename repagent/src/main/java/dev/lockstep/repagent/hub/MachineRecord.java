@@ -2,6 +2,8 @@ package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.journal.JournalEntry;
+import dev.lockstep.block.journal.LocalDirectory;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;

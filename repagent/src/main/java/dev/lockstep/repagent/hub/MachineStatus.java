@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.Damage;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import java.time.Duration;

@@ -1,6 +1,8 @@
 package dev.lockstep.repagent.hub;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.journal.LocalDirectory;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;

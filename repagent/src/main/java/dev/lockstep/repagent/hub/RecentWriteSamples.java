@@ -2,6 +2,8 @@ package dev.lockstep.repagent.hub;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import dev.lockstep.block.journal.SavedRun;
+import dev.lockstep.block.journal.Segment;
 import dev.lockstep.repagent.Message.Range;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Volume;

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.StartPoint;
 import java.time.Instant;
 
 /// A point in time to which a machine's disks can be restored. All disks are crash-consistent at it.
@@ -8,4 +9,8 @@ import java.time.Instant;
 /// @param time the time by the agent's clock
 /// @param quiesced whether the guest's file systems were frozen
 /// @param name the name given by the operator, or empty
-public record RecoveryPoint(long sequence, Instant time, boolean quiesced, String name) {}
+public record RecoveryPoint(long sequence, Instant time, boolean quiesced, String name) {
+    static RecoveryPoint of(StartPoint start) {
+        return new RecoveryPoint(start.sequence(), start.time(), start.quiesced(), start.name());
+    }
+}

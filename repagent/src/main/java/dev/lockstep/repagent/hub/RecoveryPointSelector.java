@@ -1,5 +1,7 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.StartPoint;
 import java.io.IOException;
 import java.time.DateTimeException;
 import java.time.Instant;
@@ -83,7 +85,7 @@ final class RecoveryPointSelector {
         return time.getNano() == 0 ? time.plusNanos(999_999_999).toInstant() : time.toInstant();
     }
 
-    private static RecoveryPoint start(Segment segment) {
+    private static StartPoint start(Segment segment) {
         return java.util.Objects.requireNonNull(segment.start());
     }
 }

@@ -3,7 +3,14 @@ package dev.lockstep.repagent.hub;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.file.Flusher;
+import dev.lockstep.block.journal.Damage;
+import dev.lockstep.block.journal.PointInTimeView;
+import dev.lockstep.block.journal.SavedRun;
+import dev.lockstep.block.journal.SealedSegment;
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.StartPoint;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.HashSet;
@@ -11,6 +18,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// The images of a machine's disks together with their journal. One thread changes it.
 ///
@@ -99,10 +107,21 @@ final class Replica {
     /// Returns the damage found so far in the journal and the images.
     List<Damage> damage() {
         return Stream.concat(
-                        journal.segments().stream().map(Segment::damage),
+                        journal.segments().stream().map(Replica::damageOf),
                         images.stream().map(ReplicaImage::damage))
                 .filter(Objects::nonNull)
                 .toList();
+    }
+
+    /// Describes the damage of a segment, with the recovery points that depend on it.
+    private static @Nullable Damage damageOf(Segment segment) {
+        Damage found = segment.damage();
+        StartPoint point = segment.start();
+        String affected =
+                point == null ? "Older recovery points" : "Recovery points up to " + MachineStatus.time(point.time());
+        return found == null
+                ? null
+                : new Damage(found.file(), "%s. %s may have unreadable blocks".formatted(found.problem(), affected));
     }
 
     private interface StorageAction {
@@ -174,12 +193,41 @@ final class Replica {
         }
     }
 
-    /// Opens a view of a volume at the start of a segment.
+    /// Opens a view of a volume at the start of a segment, and pins that recovery point until it is closed.
     ///
     /// @param isNeeded whether the recovery point must stay even when space is short
     /// @throws BlockException if the recovery point is gone
     PointInTimeView view(String description, int volume, Segment start, boolean isNeeded) throws BlockException {
-        return new PointInTimeView(description, journal, volume, images.get(volume), start, isNeeded);
+        ReplicaImage image = images.get(volume);
+        long first = start.span().first();
+        journal.pin(first, isNeeded);
+        PointInTimeView.Source source = new PointInTimeView.Source() {
+            @Override
+            public List<Segment> segments() throws BlockException {
+                List<Segment> segments = journal.since(first);
+                if (segments.isEmpty()) {
+                    throw new BlockException(
+                            Kind.GONE, description + " has been deleted to make space for newer recovery points");
+                }
+                return segments;
+            }
+
+            @Override
+            public void read(long offset, ByteBuffer target) throws BlockException {
+                image.read(offset, target);
+            }
+
+            @Override
+            public List<Extent> extents(long offset, long length) throws BlockException {
+                return image.extents(offset, length);
+            }
+
+            @Override
+            public void release() {
+                journal.unpin(first, isNeeded);
+            }
+        };
+        return new PointInTimeView(description, source, volume, image.size());
     }
 
     Journal journal() {

@@ -9,6 +9,8 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.format.HostFile;
+import dev.lockstep.block.journal.Damage;
+import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.repagent.ExtentCursor;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;

@@ -3,6 +3,7 @@ package dev.lockstep.repagent.hub;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.journal.SavedRun;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.Message.Range;
 import dev.lockstep.repagent.MessageChannel;

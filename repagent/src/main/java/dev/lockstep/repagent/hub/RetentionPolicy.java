@@ -1,5 +1,8 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.SealedSegment;
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.StartPoint;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
@@ -56,7 +59,7 @@ record RetentionPolicy(Duration keep) {
                 .map(Segment::start)
                 .filter(start -> start != null)
                 .findFirst()
-                .map(RecoveryPoint::time)
+                .map(StartPoint::time)
                 .orElse(null);
     }
 
@@ -75,7 +78,7 @@ record RetentionPolicy(Duration keep) {
         if (!isMergeable(next) || runs > RUNS_MAX) {
             return false;
         }
-        RecoveryPoint start = next.start();
+        StartPoint start = next.start();
         if (start == null) {
             return isPast(time(group.getFirst()), SECONDS_KEPT, now);
         }
@@ -98,7 +101,7 @@ record RetentionPolicy(Duration keep) {
     }
 
     private static Instant time(Segment segment) {
-        RecoveryPoint start = segment.start();
+        StartPoint start = segment.start();
         return start == null ? Instant.MAX : start.time();
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.repagent.hub;
 
+import dev.lockstep.block.journal.PointInTimeView;
 import dev.lockstep.nbd.Export;
 import java.io.IOException;
 import java.time.Duration;

@@ -7,11 +7,11 @@
 ///
 /// A recovery point is removed by merging its segment into the previous one, or by deleting the first segment.
 ///
-/// - [dev.lockstep.repagent.hub.JournalEntry] defines the segment format. [dev.lockstep.repagent.hub.OpenSegment]
-///   writes it, and [dev.lockstep.repagent.hub.SealedSegment] reads it.
+/// - [dev.lockstep.block.journal.JournalEntry] defines the segment format. [dev.lockstep.block.journal.OpenSegment]
+///   writes it, and [dev.lockstep.block.journal.SealedSegment] reads it.
 /// - [dev.lockstep.repagent.hub.Replica] orders the writes to the [dev.lockstep.repagent.hub.Journal] and the
 ///   [dev.lockstep.repagent.hub.ReplicaImage]s.
-/// - [dev.lockstep.repagent.hub.PointInTimeView] reads a recovery point, and
+/// - [dev.lockstep.block.journal.PointInTimeView] reads a recovery point, and
 ///   [dev.lockstep.repagent.hub.WritableClone] makes one writable.
 /// - [dev.lockstep.repagent.hub.ProtectedMachine] implements recovery, recovery tests and failback.
 @NullMarked

@@ -8,6 +8,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.FaultDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.RecordedDirectory;
 import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Wire;

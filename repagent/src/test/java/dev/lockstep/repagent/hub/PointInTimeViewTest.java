@@ -13,6 +13,13 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.filter.ResizableFilter;
+import dev.lockstep.block.journal.JournalEntry;
+import dev.lockstep.block.journal.LocalDirectory;
+import dev.lockstep.block.journal.PointInTimeView;
+import dev.lockstep.block.journal.RecordedDirectory;
+import dev.lockstep.block.journal.SavedRun;
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.StartPoint;
 import dev.lockstep.nbd.Export;
 import java.io.IOException;
 import java.lang.foreign.Arena;
@@ -144,7 +151,7 @@ class PointInTimeViewTest {
         return replica.journal().segments().stream()
                 .map(Segment::start)
                 .filter(point -> point != null)
-                .map(RecoveryPoint::time)
+                .map(StartPoint::time)
                 .toList();
     }
 
@@ -181,7 +188,7 @@ class PointInTimeViewTest {
 
     /// Returns the seconds from 11:59:40 to the selected recovery point.
     private long at(String text) throws IOException {
-        RecoveryPoint point = java.util.Objects.requireNonNull(find(text).start());
+        StartPoint point = java.util.Objects.requireNonNull(find(text).start());
         return Duration.between(NOON.minusSeconds(20), point.time()).toSeconds();
     }
 

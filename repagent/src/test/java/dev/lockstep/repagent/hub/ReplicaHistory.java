@@ -9,6 +9,13 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.JournalEntry;
+import dev.lockstep.block.journal.PointInTimeView;
+import dev.lockstep.block.journal.RecordedDirectory;
+import dev.lockstep.block.journal.SavedRun;
+import dev.lockstep.block.journal.Segment;
+import dev.lockstep.block.journal.SegmentDirectory;
+import dev.lockstep.block.journal.StartPoint;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Instant;
@@ -54,7 +61,7 @@ final class ReplicaHistory {
         reached.put(0L, 0L);
     }
 
-    private static Replica open(MachineDirectory directory) throws IOException {
+    private static Replica open(SegmentDirectory directory) throws IOException {
         List<ReplicaImage> images = new ArrayList<>();
         for (int volume = 0; volume < VOLUMES; volume++) {
             images.add(image(directory.open("image-" + volume), directory.open("image-" + (VOLUMES + volume))));
@@ -147,7 +154,7 @@ final class ReplicaHistory {
         return replica.journal().segments().stream()
                 .map(Segment::start)
                 .filter(start -> start != null && start.sequence() <= most)
-                .mapToLong(RecoveryPoint::sequence)
+                .mapToLong(StartPoint::sequence)
                 .max()
                 .orElse(0);
     }
@@ -196,7 +203,7 @@ final class ReplicaHistory {
     /// Checks that each recovery point contains exactly the writes up to its sequence number.
     private void check(Replica of) throws IOException {
         for (Segment segment : of.journal().segments()) {
-            RecoveryPoint start = segment.start();
+            StartPoint start = segment.start();
             if (start == null) {
                 continue;
             }

@@ -1,4 +1,4 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.DirectorySync;
@@ -18,20 +18,30 @@ import java.nio.file.attribute.PosixFilePermissions;
 import java.util.List;
 import java.util.stream.Stream;
 
-/// A [MachineDirectory] in the local file system.
-record LocalDirectory(Path path) implements MachineDirectory {
+/// A [SegmentDirectory] in the local file system.
+///
+/// @hidden
+public record LocalDirectory(Path path) implements SegmentDirectory {
     /// The directory holds guests' data, so only its owner has access.
     private static final FileAttribute<?> OWNER_ONLY =
             PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------"));
 
     /// Opens a directory, creating it if necessary.
-    static LocalDirectory open(Path path) throws IOException {
+    public static LocalDirectory open(Path path) throws IOException {
         return new LocalDirectory(Files.createDirectories(path, OWNER_ONLY));
     }
 
     /// Makes later reads return what the drive holds, and not pages whose write-back has failed. No file is open.
-    void evictCachedPages() throws IOException {
+    public void evictCachedPages() throws IOException {
         names().forEach(name -> PageCache.evict(path.resolve(name)));
+    }
+
+    @Override
+    public void make() throws IOException {
+        if (!Files.isDirectory(path)) {
+            Files.createDirectory(path, OWNER_ONLY);
+        }
+        DirectorySync.parentOf(path);
     }
 
     @Override
@@ -81,7 +91,7 @@ record LocalDirectory(Path path) implements MachineDirectory {
     }
 
     /// Replaces a small text file atomically and durably.
-    void store(String name, String text) throws IOException {
+    public void store(String name, String text) throws IOException {
         Path fresh = path.resolve(name + ".new");
         Files.writeString(fresh, text);
         try (FileChannel file = FileChannel.open(fresh, StandardOpenOption.WRITE)) {

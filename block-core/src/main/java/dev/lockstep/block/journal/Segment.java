@@ -1,16 +1,20 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockException;
 import java.io.IOException;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
+import java.nio.file.NoSuchFileException;
+import java.util.List;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /// One file of the journal. It holds the before-images of the clusters that were overwritten between its start and
 /// the start of the next segment. Any thread may read it.
-interface Segment {
+///
+/// @hidden
+public interface Segment {
     /// The cause of damage for a run that is [SavedRun#LOST].
     String LOST_DATA = "it lacks data that was damaged in the image and then overwritten";
 
@@ -22,7 +26,7 @@ interface Segment {
 
     /// Returns the recovery point at its start, or null if the images were not at one.
     @Nullable
-    RecoveryPoint start();
+    StartPoint start();
 
     /// Returns false if there is certainly no run between two keys. Does no I/O.
     default boolean mayHave(long from, long to) {
@@ -62,17 +66,9 @@ interface Segment {
     /// Returns the size of the file.
     long bytes();
 
-    /// Describes damage in this segment, with the recovery points that depend on it.
+    /// Describes damage in this segment.
     default Damage describe(String cause) {
-        RecoveryPoint point = start();
-        return new Damage(
-                span().fileName(),
-                "%s. %s may have unreadable blocks"
-                        .formatted(
-                                cause,
-                                point == null
-                                        ? "Older recovery points"
-                                        : "Recovery points up to " + MachineStatus.time(point.time())));
+        return new Damage(span().fileName(), cause);
     }
 
     /// Implements [#read] on the mapped file.
@@ -89,6 +85,27 @@ interface Segment {
             throw markDamaged(badEntry(position));
         }
         target.put(entry.data().slice((int) skip, target.remaining()));
+    }
+
+    /// Returns the segments from the one numbered `first` on, or an empty list if it is not among them.
+    static List<Segment> since(List<Segment> all, long first) {
+        for (int index = all.size() - 1; index >= 0; index--) {
+            if (all.get(index).span().first() == first) {
+                return all.subList(index, all.size());
+            }
+        }
+        return List.of();
+    }
+
+    /// Checks that a file is missing because its segment was merged or dropped.
+    ///
+    /// @throws BlockException with `CORRUPT` if the segment is among the current ones
+    static void checkWasRemoved(List<Segment> current, NoSuchFileException missing) throws BlockException {
+        for (Segment segment : current) {
+            if (String.valueOf(missing.getFile()).endsWith(segment.span().fileName())) {
+                throw segment.markDamaged(MISSING);
+            }
+        }
     }
 
     /// Verifies the entries before an offset of the mapped file.
@@ -116,32 +133,29 @@ interface Segment {
     record Span(long first, long last) {
         private static final Pattern NAME = Pattern.compile("undo-([0-9a-f]{16})-([0-9a-f]{16})");
 
-        static Span of(long number) {
+        public static Span of(long number) {
             return new Span(number, number);
         }
 
         /// Parses a file name. Returns null if it is not that of a segment.
-        static @Nullable Span parse(String fileName) {
+        public static @Nullable Span parse(String fileName) {
             Matcher name = NAME.matcher(fileName);
             return name.matches()
                     ? new Span(Long.parseUnsignedLong(name.group(1), 16), Long.parseUnsignedLong(name.group(2), 16))
                     : null;
         }
 
-        String fileName() {
+        public String fileName() {
             return "undo-%016x-%016x".formatted(first, last);
         }
 
-        boolean isMerged() {
+        public boolean isMerged() {
             return first != last;
         }
 
-        /// Returns the error for damage that prevents the journal from being opened.
-        IOException damaged() {
-            return new IOException(
-                    ("%s in the machine's directory is damaged. Restore the file, or delete it and all older undo "
-                                    + "files, which discards the recovery points up to it")
-                            .formatted(fileName()));
+        /// Returns the error for damage that prevents the segment from being opened.
+        public BlockException damaged() {
+            return new BlockException(BlockException.Kind.CORRUPT, fileName() + " is damaged");
         }
     }
 }

@@ -1,44 +1,52 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.repagent.hub.JournalEntry.Kind;
-import dev.lockstep.repagent.hub.Segment.Span;
+import dev.lockstep.block.journal.JournalEntry.Kind;
+import dev.lockstep.block.journal.Segment.Span;
 import java.io.Closeable;
 import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
-import java.util.Map;
-import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.ArrayList;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// A segment that one thread is writing. Readers see a run once its data is in the file, which is before the image
 /// is overwritten.
-final class OpenSegment implements Segment, Closeable {
+///
+/// @hidden
+public final class OpenSegment implements Segment, Closeable {
     /// The most data in an entry of any release.
-    static final int SAVED_BYTES_MAX = 1 << 20;
+    public static final int SAVED_BYTES_MAX = 1 << 20;
 
     /// The most data in one entry. A read verifies a whole entry, and damage costs a whole entry. Earlier
     /// releases wrote entries of up to [#SAVED_BYTES_MAX].
     private static final int ENTRY_BYTES_MAX = 64 << 10;
 
-    private final MachineDirectory directory;
-    private final Span span;
-    private final @Nullable RecoveryPoint start;
-    private final BlockDevice device;
-    private final HostFile file;
-    private final ConcurrentSkipListMap<Long, SavedRun> runs = new ConcurrentSkipListMap<>();
+    private static final int BUFFER_BYTES_MAX = 2 * SAVED_BYTES_MAX;
 
-    /// The entries not yet written to the file.
-    private final ByteBuffer buffer = ByteBuffer.allocate(2 * SAVED_BYTES_MAX).order(ByteOrder.LITTLE_ENDIAN);
+    private final SegmentDirectory directory;
+    private final Span span;
+    private final @Nullable StartPoint start;
+    private final RunIndex runs = new RunIndex();
+    private BlockDevice device;
+    private HostFile file;
+
+    /// Whether a sync of [#append], or a durable seal, has failed. The segment can then only be sealed.
+    private boolean hasFailed;
+
+    /// The entries not yet written to the file. It grows on demand.
+    private ByteBuffer buffer = littleEndian(0);
 
     /// The end of the readable part of the file, where the buffer will be written.
     private volatile long written;
@@ -48,12 +56,9 @@ final class OpenSegment implements Segment, Closeable {
 
     private long confirmed;
 
-    /// The number of runs. The map's own `size` takes linear time.
-    private int runCount;
-
     private volatile @Nullable Damage damage;
 
-    private OpenSegment(MachineDirectory directory, Span span, @Nullable RecoveryPoint start, BlockDevice device) {
+    private OpenSegment(SegmentDirectory directory, Span span, @Nullable StartPoint start, BlockDevice device) {
         this.directory = directory;
         this.span = span;
         this.start = start;
@@ -65,7 +70,7 @@ final class OpenSegment implements Segment, Closeable {
     ///
     /// @param start the recovery point that the images now show, or null
     /// @param confirmed the sequence number up to which all changes are durable in the images
-    static OpenSegment create(MachineDirectory directory, Span span, @Nullable RecoveryPoint start, long confirmed)
+    public static OpenSegment create(SegmentDirectory directory, Span span, @Nullable StartPoint start, long confirmed)
             throws IOException {
         BlockDevice device = directory.create(span.fileName());
         OpenSegment segment = new OpenSegment(directory, span, start, device);
@@ -96,7 +101,8 @@ final class OpenSegment implements Segment, Closeable {
     ///
     /// @param isNewest whether a crash may have cut it short
     /// @throws IOException also if the segment is damaged
-    static @Nullable OpenSegment recover(MachineDirectory directory, Span span, boolean isNewest) throws IOException {
+    public static @Nullable OpenSegment recover(SegmentDirectory directory, Span span, boolean isNewest)
+            throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment file = directory.map(span.fileName(), arena);
             JournalEntry begin = JournalEntry.at(file, 0);
@@ -145,32 +151,83 @@ final class OpenSegment implements Segment, Closeable {
     /// Saves the before-images of clusters that the segment does not have yet.
     ///
     /// @param old whole clusters
-    void save(long key, ByteBuffer old) throws IOException {
-        for (int at = 0; at < old.remaining(); at += ENTRY_BYTES_MAX) {
-            ByteBuffer piece = old.slice(old.position() + at, Math.min(ENTRY_BYTES_MAX, old.remaining() - at));
-            long first = key + at / SavedRun.CLUSTER_BYTES;
-            int count = piece.remaining() / SavedRun.CLUSTER_BYTES;
-            if (Zeroes.fill(piece)) {
-                saveZeroes(first, count);
-            } else {
-                put(new JournalEntry(Kind.SAVED, first, 0, count, piece));
-            }
+    public void save(long key, ByteBuffer old) throws IOException {
+        for (JournalEntry entry : entries(key, old)) {
+            put(entry);
         }
     }
 
+    /// Returns the entries for the before-images of whole clusters. They share the buffer's contents.
+    static List<JournalEntry> entries(long key, ByteBuffer old) {
+        List<JournalEntry> entries = new ArrayList<>();
+        for (int at = 0; at < old.remaining(); at += ENTRY_BYTES_MAX) {
+            ByteBuffer piece = old.slice(old.position() + at, Math.min(ENTRY_BYTES_MAX, old.remaining() - at));
+            entries.add(new JournalEntry(
+                    Kind.SAVED,
+                    key + at / SavedRun.CLUSTER_BYTES,
+                    0,
+                    piece.remaining() / SavedRun.CLUSTER_BYTES,
+                    Zeroes.fill(piece) ? JournalEntry.NOTHING : piece));
+        }
+        return entries;
+    }
+
+    /// Adds SAVED entries durably, or none of them. All earlier entries must be durable.
+    void append(List<JournalEntry> entries) throws BlockException {
+        long from = written;
+        long at = from;
+        ByteBuffer pooled = CopyBuffers.take();
+        try {
+            ByteBuffer out = pooled.duplicate().order(ByteOrder.LITTLE_ENDIAN);
+            // With this entry, recovery can tell damage in the earlier entries from an interrupted write.
+            new JournalEntry(Kind.CONFIRMED, confirmed, from, 0).put(out);
+            for (JournalEntry entry : entries) {
+                if (out.remaining() < entry.bytes()) {
+                    at = writeOut(at, out);
+                }
+                entry.put(out);
+            }
+            at = writeOut(at, out);
+        } finally {
+            CopyBuffers.giveBack(pooled);
+        }
+        hasFailed = true;
+        file.sync();
+        hasFailed = false;
+        written = at;
+        durable = at;
+        at = from + JournalEntry.HEADER_BYTES;
+        for (JournalEntry entry : entries) {
+            add(entry, at);
+            at += entry.bytes();
+        }
+    }
+
+    private long writeOut(long position, ByteBuffer out) throws BlockException {
+        long end = position + out.position();
+        file.write(position, out.flip());
+        out.clear();
+        return end;
+    }
+
+    /// Whether [#append] may be called.
+    boolean isWritable() {
+        return !hasFailed;
+    }
+
     /// Records that the before-image of a cluster is unknown.
-    void saveLost(long key) throws IOException {
+    public void saveLost(long key) throws IOException {
         put(new JournalEntry(Kind.SAVED, key, 1, 1));
     }
 
     /// Records that clusters held zeroes.
-    void saveZeroes(long key, int count) throws IOException {
+    public void saveZeroes(long key, int count) throws IOException {
         put(new JournalEntry(Kind.SAVED, key, 0, count));
     }
 
     /// Records that all changes up to a sequence number are durable in the images. The entry is durable after the
     /// next [#sync].
-    void confirm(long sequence) throws IOException {
+    public void confirm(long sequence) throws IOException {
         // The entry also asserts that all earlier entries are durable, which a failed write may have prevented.
         if (durable < written + buffer.position()) {
             sync();
@@ -181,24 +238,38 @@ final class OpenSegment implements Segment, Closeable {
 
     @Override
     public int runs() {
-        return runCount;
+        return runs.size();
     }
 
     /// Makes all entries durable.
-    void sync() throws IOException {
+    public void sync() throws IOException {
         drain();
         file.sync();
         durable = written;
     }
 
     /// Writes the index and the end entry, and closes the file.
-    SealedSegment seal() throws IOException {
+    public SealedSegment seal() throws IOException {
+        // The inputs of a merge are deleted next.
+        return seal(span.isMerged());
+    }
+
+    /// Writes the index and the end entry, and closes the file. After a failure it may be called again.
+    ///
+    /// @param isDurable whether the end entry is synced too
+    SealedSegment seal(boolean isDurable) throws IOException {
+        if (hasFailed) {
+            device.close();
+            device = directory.open(span.fileName());
+            file = HostFile.ofImage(new Gate(device));
+        }
+        hasFailed = isDurable;
         drain();
         long index = written;
         ByteBuffer sorted = littleEndian(runs.size() * SealedSegment.RUN_BYTES);
         SegmentSummary summary =
                 runs.size() > SegmentSummary.RUNS_MAX ? SegmentSummary.everywhere() : new SegmentSummary();
-        for (SavedRun run : runs.values()) {
+        for (SavedRun run = runs.next(0); run != null; run = runs.next(run.end())) {
             sorted.putLong(run.key()).putLong(run.position()).putLong(run.count());
             summary.add(run);
         }
@@ -209,10 +280,11 @@ final class OpenSegment implements Segment, Closeable {
         length = Math.ceilDiv(length, SECTOR_BYTES) * SECTOR_BYTES;
         JournalEntry last = new JournalEntry(Kind.END, index, confirmed, runs.size());
         write(length - JournalEntry.HEADER_BYTES, last);
-        file.cut(length);
-        if (span.isMerged()) {
-            // The inputs of the merge are deleted next.
+        if (isDurable) {
+            file.gate().resize(length);
             file.sync();
+        } else {
+            file.cut(length);
         }
         close();
         return new SealedSegment(directory, span, start, last, length, summary, damage);
@@ -229,7 +301,7 @@ final class OpenSegment implements Segment, Closeable {
     }
 
     @Override
-    public @Nullable RecoveryPoint start() {
+    public @Nullable StartPoint start() {
         return start;
     }
 
@@ -240,26 +312,23 @@ final class OpenSegment implements Segment, Closeable {
 
     @Override
     public @Nullable SavedRun next(long key) {
-        Map.Entry<Long, SavedRun> found = runs.floorEntry(key);
-        if (found == null || found.getValue().end() <= key) {
-            found = runs.higherEntry(key);
+        SavedRun found = runs.next(key);
+        while (found != null && found.position() >= written) {
+            found = runs.next(found.end());
         }
-        while (found != null && found.getValue().position() >= written) {
-            found = runs.higherEntry(found.getKey());
-        }
-        return found == null ? null : found.getValue();
+        return found;
     }
 
     /// Returns the end of the run that contains a key, synced or not, or the key itself if there is none.
-    long savedUntil(long key) {
-        Map.Entry<Long, SavedRun> found = runs.floorEntry(key);
-        return found == null ? key : Math.max(key, found.getValue().end());
+    public long savedUntil(long key) {
+        SavedRun found = runs.next(key);
+        return found == null || found.key() > key ? key : found.end();
     }
 
-    /// Returns the first saved cluster after a key.
-    long nextSaved(long key) {
-        Long found = runs.higherKey(key);
-        return found == null ? Long.MAX_VALUE : found;
+    /// Returns the first saved cluster after a key that is not saved.
+    public long nextSaved(long key) {
+        SavedRun found = runs.next(key);
+        return found == null ? Long.MAX_VALUE : found.key();
     }
 
     @Override
@@ -293,8 +362,12 @@ final class OpenSegment implements Segment, Closeable {
     }
 
     private void put(JournalEntry entry) throws IOException {
-        if (buffer.remaining() < entry.bytes()) {
+        if (buffer.position() + entry.bytes() > BUFFER_BYTES_MAX) {
             drain();
+        }
+        if (buffer.remaining() < entry.bytes()) {
+            buffer = littleEndian(Math.min(BUFFER_BYTES_MAX, 2 * (buffer.position() + entry.bytes())))
+                    .put(buffer.flip());
         }
         if (entry.kind() == Kind.SAVED) {
             add(entry, written + buffer.position());
@@ -308,8 +381,8 @@ final class OpenSegment implements Segment, Closeable {
             position = SavedRun.LOST;
             damage = describe(LOST_DATA);
         }
-        runs.put(saved.number(), new SavedRun(saved.number(), saved.count(), position));
-        runCount++;
+        // Recovery may find the remains of a failed append behind a later one. The index ignores such a repetition.
+        runs.add(new SavedRun(saved.number(), saved.count(), position));
     }
 
     /// Writes the buffer to the file. After a failure, the next call retries.

@@ -1,4 +1,4 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockDevice;
 import java.io.IOException;
@@ -6,8 +6,13 @@ import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.util.List;
 
-/// The directory that holds a machine's files. Tests substitute one that simulates power failures.
-interface MachineDirectory {
+/// The directory that holds a journal's files. Tests substitute one that simulates power failures.
+///
+/// @hidden
+public interface SegmentDirectory {
+    /// Creates the directory durably if it does not exist. Its parent must exist.
+    default void make() throws IOException {}
+
     /// Returns the names of the files.
     List<String> names() throws IOException;
 

@@ -1,10 +1,10 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.repagent.hub.JournalEntry.Kind;
-import dev.lockstep.repagent.hub.Segment.Span;
+import dev.lockstep.block.journal.JournalEntry.Kind;
+import dev.lockstep.block.journal.Segment.Span;
 import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
@@ -19,7 +19,9 @@ import org.jspecify.annotations.Nullable;
 
 /// A complete, immutable segment. Its file is mapped only while a view is open, so that idle segments cost almost
 /// nothing.
-final class SealedSegment implements Segment {
+///
+/// @hidden
+public final class SealedSegment implements Segment {
     /// The size of a run in the index: key, position and count.
     static final int RUN_BYTES = 3 * Long.BYTES;
 
@@ -28,9 +30,9 @@ final class SealedSegment implements Segment {
 
     private static final String BAD_INDEX = "its index cannot be read or does not match its checksum";
 
-    private final MachineDirectory directory;
+    private final SegmentDirectory directory;
     private final Span span;
-    private final @Nullable RecoveryPoint start;
+    private final @Nullable StartPoint start;
     private final JournalEntry end;
     private final long bytes;
     private final SegmentSummary summary;
@@ -51,9 +53,9 @@ final class SealedSegment implements Segment {
     ///
     /// @param end the file's last entry
     SealedSegment(
-            MachineDirectory directory,
+            SegmentDirectory directory,
             Span span,
-            @Nullable RecoveryPoint start,
+            @Nullable StartPoint start,
             JournalEntry end,
             long bytes,
             SegmentSummary summary,
@@ -70,7 +72,7 @@ final class SealedSegment implements Segment {
     /// Opens a segment, or returns null if its file is not sealed.
     ///
     /// @throws IOException also if the file is sealed and its first entry is damaged
-    static @Nullable SealedSegment open(MachineDirectory directory, Span span) throws IOException {
+    public static @Nullable SealedSegment open(SegmentDirectory directory, Span span) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment file = directory.map(span.fileName(), arena);
             JournalEntry end = JournalEntry.at(file, file.byteSize() - JournalEntry.HEADER_BYTES);
@@ -105,10 +107,10 @@ final class SealedSegment implements Segment {
         }
     }
 
-    static @Nullable RecoveryPoint start(JournalEntry begin) {
+    static @Nullable StartPoint start(JournalEntry begin) {
         return begin.count() == 0
                 ? null
-                : new RecoveryPoint(
+                : new StartPoint(
                         begin.number(),
                         Instant.ofEpochMilli(begin.other()),
                         (begin.count() & 2) != 0,
@@ -121,12 +123,12 @@ final class SealedSegment implements Segment {
     }
 
     @Override
-    public @Nullable RecoveryPoint start() {
+    public @Nullable StartPoint start() {
         return start;
     }
 
     /// Returns the last confirmed sequence number at the time of sealing.
-    long confirmed() {
+    public long confirmed() {
         return end.other();
     }
 
@@ -141,7 +143,7 @@ final class SealedSegment implements Segment {
     }
 
     /// Unmaps the file. A concurrent reader gets an IllegalStateException and may retry.
-    void unmap() {
+    public void unmap() {
         Mapped old = map.getAndSet(null);
         if (old != null) {
             old.arena.close();
@@ -149,7 +151,7 @@ final class SealedSegment implements Segment {
     }
 
     /// Unmaps a deleted file permanently, so that the file system can free its space.
-    void forget() {
+    public void forget() {
         isGone = true;
         unmap();
     }

@@ -1,4 +1,4 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -18,36 +18,41 @@ import java.util.Set;
 ///
 /// A cluster may be overwritten while it is being read from the image. Its before-image reaches the journal first,
 /// so the journal is checked again after every read of the image.
-final class PointInTimeView implements BlockDevice {
+///
+/// @hidden
+public final class PointInTimeView implements BlockDevice {
     /// A block status reply is cut short after about this many extents.
     private static final int EXTENTS_MAX = 1024;
 
+    /// The journal and the image behind a view.
+    public interface Source {
+        /// Returns the current segments from the view's recovery point on, oldest first.
+        ///
+        /// @throws BlockException with `GONE` if the recovery point has been deleted
+        List<Segment> segments() throws BlockException;
+
+        /// Reads the image.
+        void read(long offset, ByteBuffer target) throws BlockException;
+
+        /// Returns the image's block status.
+        List<Extent> extents(long offset, long length) throws BlockException;
+
+        /// Called when the view is closed.
+        void release();
+    }
+
     private final String description;
-    private final Journal journal;
+    private final Source source;
     private final int volume;
-    private final ReplicaImage image;
     private final long size;
 
-    /// The number of the segment that starts at the recovery point.
-    private final long first;
-
-    private final boolean isNeeded;
-
-    /// Opens a view and pins its recovery point until [#close].
-    ///
-    /// @param isNeeded whether the recovery point must stay even when space is short
-    /// @throws BlockException if the recovery point is gone
-    PointInTimeView(
-            String description, Journal journal, int volume, ReplicaImage image, Segment start, boolean isNeeded)
-            throws BlockException {
+    /// @param volume the volume's number in the keys of the segments
+    /// @param size in bytes, at most that of the image
+    public PointInTimeView(String description, Source source, int volume, long size) {
         this.description = description;
-        this.journal = journal;
+        this.source = source;
         this.volume = volume;
-        this.image = image;
-        this.size = image.size();
-        this.first = start.span().first();
-        this.isNeeded = isNeeded;
-        journal.pin(first, isNeeded);
+        this.size = size;
     }
 
     @Override
@@ -82,7 +87,7 @@ final class PointInTimeView implements BlockDevice {
     }
 
     private void readNewest(Range range, Segment last, long from, long to) throws IOException {
-        image.read(Math.max(range.offset, SavedRun.offset(from)), range.piece(from, to));
+        source.read(Math.max(range.offset, SavedRun.offset(from)), range.piece(from, to));
         MergedSegments.walk(since(last), from, to, (savedFrom, savedTo, saved) -> {
             if (saved != null) {
                 range.fill(savedFrom, savedTo, saved);
@@ -91,8 +96,8 @@ final class PointInTimeView implements BlockDevice {
     }
 
     /// Returns the current segments from `last` on. They hold what was overwritten during a request.
-    private List<Segment> since(Segment last) throws NoSuchFileException {
-        List<Segment> since = journal.since(last.span().first());
+    private List<Segment> since(Segment last) throws IOException {
+        List<Segment> since = Segment.since(source.segments(), last.span().first());
         if (since.isEmpty()) {
             throw new NoSuchFileException(last.span().fileName());
         }
@@ -152,7 +157,7 @@ final class PointInTimeView implements BlockDevice {
     /// image has a hole there although the recovery point has data, so the journal is checked again.
     private List<Extent> imageExtents(Segment last, long offset, long end) throws IOException {
         List<Extent> found = new ArrayList<>();
-        for (Extent extent : image.extents(offset, end - offset)) {
+        for (Extent extent : source.extents(offset, end - offset)) {
             if (extent.kind() == Extent.Kind.DATA) {
                 found.add(extent);
                 continue;
@@ -171,16 +176,11 @@ final class PointInTimeView implements BlockDevice {
     /// Runs a request, and repeats it if a segment was merged meanwhile.
     private <T> T retryOnMerge(Lookup<T> lookup) throws BlockException {
         while (true) {
-            List<Segment> segments = journal.since(first);
-            if (segments.isEmpty()) {
-                throw new BlockException(
-                        BlockException.Kind.GONE,
-                        description + " has been deleted to make space for newer recovery points");
-            }
+            List<Segment> segments = source.segments();
             try {
                 return lookup.run(segments);
             } catch (NoSuchFileException e) {
-                journal.checkWasRemoved(e);
+                Segment.checkWasRemoved(source.segments(), e);
             } catch (IllegalStateException _) {
                 // The file was unmapped during the request.
                 Thread.onSpinWait();
@@ -222,6 +222,6 @@ final class PointInTimeView implements BlockDevice {
 
     @Override
     public void close() {
-        journal.unpin(first, isNeeded);
+        source.release();
     }
 }

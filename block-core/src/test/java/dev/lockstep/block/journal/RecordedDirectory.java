@@ -1,4 +1,4 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.crash.CrashStates;
@@ -16,7 +16,7 @@ import java.util.function.UnaryOperator;
 
 /// An in-memory directory that simulates power failures: unsynced data may be lost, and the latest deletions may be
 /// undone. As in a real file system, directory operations stay in order, and creating a file syncs them.
-final class RecordedDirectory implements MachineDirectory {
+public final class RecordedDirectory implements SegmentDirectory {
     /// A file with the instants of its creation and deletion.
     private record FileLifetime(String name, long created, long deleted) {}
 
@@ -29,13 +29,13 @@ final class RecordedDirectory implements MachineDirectory {
 
     /// @param images the initial files, named `image-0` and so on
     /// @param journalFault wraps the journal's files
-    RecordedDirectory(List<byte[]> images, UnaryOperator<BlockDevice> journalFault) {
+    public RecordedDirectory(List<byte[]> images, UnaryOperator<BlockDevice> journalFault) {
         this.journalFault = journalFault;
         images.forEach(image -> add("image-" + devices.size(), image, 0));
     }
 
     /// Returns the directory as a crash left it.
-    static RecordedDirectory after(RecordedDirectory before, CrashStates.State crash, Random random) {
+    public static RecordedDirectory after(RecordedDirectory before, CrashStates.State crash, Random random) {
         RecordedDirectory after = new RecordedDirectory(List.of(), device -> device);
         long synced = before.lifetimes.stream()
                 .mapToLong(FileLifetime::created)
@@ -59,11 +59,11 @@ final class RecordedDirectory implements MachineDirectory {
         return after;
     }
 
-    CrashStates crashes() {
+    public CrashStates crashes() {
         return new CrashStates(devices.toArray(RecordingDevice[]::new));
     }
 
-    long tick() {
+    public long tick() {
         return devices.getFirst().tick();
     }
 

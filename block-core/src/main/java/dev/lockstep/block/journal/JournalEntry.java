@@ -1,10 +1,10 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import java.lang.foreign.MemorySegment;
 import java.lang.foreign.ValueLayout;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
-import java.util.Arrays;
+import java.util.List;
 import java.util.zip.CRC32C;
 import org.jspecify.annotations.Nullable;
 
@@ -28,15 +28,20 @@ import org.jspecify.annotations.Nullable;
 /// | END | position of the index | last confirmed sequence number | runs | |
 ///
 /// @param data between position and limit
-record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer data) {
-    enum Kind {
+/// @hidden
+public record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer data) {
+    public enum Kind {
         /// The first entry of a file.
         BEGIN(1),
         SAVED(2),
         CONFIRMED(3),
         INDEX(4),
         /// The last entry of a sealed file.
-        END(5);
+        END(5),
+        /// The only entry of a [SegmentList]'s file.
+        LIST(6);
+
+        private static final List<Kind> ALL = List.of(values());
 
         private final int number;
 
@@ -45,19 +50,16 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
         }
 
         private static @Nullable Kind of(int number) {
-            return Arrays.stream(values())
-                    .filter(kind -> kind.number == number)
-                    .findFirst()
-                    .orElse(null);
+            return number < 1 || number > ALL.size() ? null : ALL.get(number - 1);
         }
     }
 
-    static final int HEADER_BYTES = 32;
+    public static final int HEADER_BYTES = 32;
 
     private static final int OTHER_OFFSET = 16;
     private static final ValueLayout.OfLong OTHER = ValueLayout.JAVA_LONG_UNALIGNED.withOrder(ByteOrder.LITTLE_ENDIAN);
 
-    static final ByteBuffer NOTHING = ByteBuffer.allocate(0).asReadOnlyBuffer();
+    public static final ByteBuffer NOTHING = ByteBuffer.allocate(0).asReadOnlyBuffer();
 
     JournalEntry(Kind kind, long number, long other, int count) {
         this(kind, number, other, count, NOTHING);
@@ -83,7 +85,7 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
     }
 
     /// Returns the entry at a position, or null if it is incomplete or fails its checksum.
-    static @Nullable JournalEntry at(MemorySegment file, long position) {
+    public static @Nullable JournalEntry at(MemorySegment file, long position) {
         if (position < 0 || position > file.byteSize() - HEADER_BYTES) {
             return null;
         }
@@ -136,7 +138,8 @@ record JournalEntry(Kind kind, long number, long other, int count, ByteBuffer da
                 .order(ByteOrder.LITTLE_ENDIAN);
     }
 
-    static int checksum(ByteBuffer bytes) {
+    /// Returns the CRC-32C of the remaining bytes, and consumes them.
+    public static int checksum(ByteBuffer bytes) {
         CRC32C checksum = new CRC32C();
         checksum.update(bytes);
         return (int) checksum.getValue();

@@ -1,4 +1,4 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import static org.junit.jupiter.api.Assertions.assertTrue;
 

@@ -1,4 +1,4 @@
-package dev.lockstep.repagent.hub;
+package dev.lockstep.block.journal;
 
 import dev.lockstep.block.Zeroes;
 import java.io.IOException;
@@ -7,10 +7,12 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Walks several segments, oldest first, as if they were one. If more than one has a cluster, the oldest wins.
-final class MergedSegments {
+///
+/// @hidden
+public final class MergedSegments {
     /// Receives the pieces of a range in order, without gaps.
     @FunctionalInterface
-    interface Visitor {
+    public interface Visitor {
         /// Receives consecutive clusters that come from the same run.
         ///
         /// @param saved where their before-images are, or null if no segment has them
@@ -18,7 +20,7 @@ final class MergedSegments {
     }
 
     /// A run and the segment that holds it.
-    record Saved(Segment segment, SavedRun run) {
+    public record Saved(Segment segment, SavedRun run) {
         /// Fills the buffer, starting `skip` bytes after the start of the cluster `key`.
         void read(long key, long skip, ByteBuffer target) throws IOException {
             if (run.isZeroes()) {
@@ -32,7 +34,7 @@ final class MergedSegments {
     private MergedSegments() {}
 
     /// Visits the clusters from the key `from` to before `to`.
-    static void walk(List<Segment> all, long from, long to, Visitor visitor) throws IOException {
+    public static void walk(List<Segment> all, long from, long to, Visitor visitor) throws IOException {
         walk(all, from, to, Long.MAX_VALUE, visitor);
     }
 

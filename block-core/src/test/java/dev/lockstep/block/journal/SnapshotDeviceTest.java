@@ -1,0 +1,293 @@
+package dev.lockstep.block.journal;
+
+import static dev.lockstep.block.journal.SnapshotHistory.CLUSTER;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.filter.FilterDevice;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Random;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+class SnapshotDeviceTest {
+    private static final int SIZE = 64 * CLUSTER + 512;
+
+    @TempDir(factory = MemoryTempDir.class)
+    Path temp;
+
+    private Path directory;
+    private FileDevice image;
+    private SnapshotHistory history;
+    private volatile boolean isFull;
+    private volatile long badSector = -1;
+
+    @BeforeEach
+    void open() throws IOException {
+        directory = temp.resolve("snapshots");
+        image = FileDevice.create(FileOptions.of(temp.resolve("disk.raw")), SIZE);
+        SpaceGuard space = _ -> {
+            if (isFull) {
+                throw new BlockException(Kind.NO_SPACE, "full");
+            }
+        };
+        BlockDevice failing = new FilterDevice(image) {
+            @Override
+            public void read(long offset, ByteBuffer target) throws BlockException {
+                if (offset <= badSector && badSector < offset + target.remaining()) {
+                    throw new BlockException(Kind.IO, "bad sector");
+                }
+                child.read(offset, target);
+            }
+
+            @Override
+            public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+                return badSector < 0 && child.readNow(offset, target);
+            }
+        };
+        history = new SnapshotHistory(
+                new LocalDirectory(directory), failing, space, new Random(Seeds.next("SnapshotDeviceTest")));
+    }
+
+    @AfterEach
+    void close() throws IOException {
+        history.device.close();
+        image.close();
+    }
+
+    private List<Path> segments() throws IOException {
+        try (Stream<Path> files = Files.list(directory)) {
+            return files.filter(file -> file.toString().contains("undo-")).toList();
+        }
+    }
+
+    private long journalBytes() {
+        return history.device.list().stream().mapToLong(Snapshot::bytes).sum();
+    }
+
+    @Test
+    void snapshots_keep_their_contents_through_deletions_growth_and_restarts() throws Exception {
+        for (int step = 0; step < Rounds.of(150); step++) {
+            switch (history.random.nextInt(10)) {
+                case 0, 1 -> history.take("s" + step);
+                case 2, 3 -> history.delete(history.expected.size() < 4 ? "unknown" : history.any());
+                case 4 -> history.restart();
+                case 5 -> image.grow(Math.min(2 * SIZE, image.size() + 512L * history.random.nextInt(20)));
+                default -> history.change(4);
+            }
+            history.check();
+        }
+        history.device.clear();
+        assertEquals(List.of(), segments());
+        history.restart();
+        assertEquals(List.of(), history.device.list());
+    }
+
+    @Test
+    void only_a_first_write_leaves_the_fast_path() throws Exception {
+        ByteBuffer data = ByteBuffer.allocateDirect(CLUSTER).put(0, (byte) 1);
+        assertTrue(history.device.writeNow(0, data.duplicate()));
+        assertFalse(Files.exists(directory));
+        history.take("a");
+        assertFalse(history.device.writeNow(0, data.duplicate()));
+        history.write(0, CLUSTER);
+        assertTrue(history.device.writeNow(0, data.duplicate()));
+        history.restart();
+        assertTrue(history.device.writeNow(0, data.duplicate()));
+        history.check();
+    }
+
+    @Test
+    void holes_take_no_space_and_one_sync() throws Exception {
+        history.take("a");
+        long empty = journalBytes();
+        history.device.discard(0, SIZE);
+        assertEquals(empty, journalBytes());
+        history.write(0, CLUSTER);
+        assertTrue(history.device.writeNow(9 * CLUSTER, ByteBuffer.allocateDirect(CLUSTER)));
+        assertTrue(journalBytes() < 512);
+        history.check();
+    }
+
+    @Test
+    void a_snapshot_that_is_not_durable_ends_with_the_process() throws Exception {
+        history.change(20);
+        history.take("a");
+        assertFalse(history.device.cut("b"));
+        history.device.prepare("b");
+        history.device.prepare("c");
+        history.change(20);
+        history.cut("c");
+        history.change(20);
+        history.check();
+        history.restart();
+        history.expected.remove("c");
+        history.check();
+    }
+
+    @Test
+    void a_full_pool_fails_first_writes_and_deletion_frees_space() throws Exception {
+        for (String id : List.of("a", "b", "c")) {
+            history.write(0, SIZE);
+            history.take(id);
+        }
+        history.write(0, SIZE / 2);
+        isFull = true;
+        byte[] before = SnapshotHistory.read(image);
+        assertEquals(
+                Kind.NO_SPACE,
+                assertThrows(BlockException.class, () -> history.write(0, SIZE)).kind());
+        assertThrows(BlockException.class, () -> history.device.discard(0, SIZE));
+        assertArrayEquals(before, SnapshotHistory.read(image));
+        history.write(0, SIZE / 2);
+        history.delete("b");
+        assertTrue(journalBytes() < 1.6 * SIZE);
+        history.check();
+        try (BlockDevice view = history.device.view("a")) {
+            history.delete("a");
+            assertEquals(
+                    Kind.GONE,
+                    assertThrows(BlockException.class, () -> SnapshotHistory.read(view))
+                            .kind());
+        }
+        assertEquals(1, segments().size());
+        history.check();
+    }
+
+    @Test
+    void deleting_the_newest_snapshot_saves_no_cluster_twice() throws Exception {
+        history.write(0, SIZE);
+        history.take("a");
+        history.write(0, SIZE / 2);
+        history.take("b");
+        history.write(0, SIZE / 4);
+        history.delete("b");
+        history.write(0, SIZE);
+        assertTrue(journalBytes() < 1.05 * SIZE);
+        history.check();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"delete", "truncate", "flip"})
+    void damage_is_never_served(String damage) throws Exception {
+        history.write(0, SIZE);
+        history.take("a");
+        history.write(0, 4 * CLUSTER);
+        Path file = segments().getFirst();
+        history.take("b");
+        history.device.close();
+        byte[] bytes = Files.readAllBytes(file);
+        bytes[CLUSTER] ^= 1;
+        switch (damage) {
+            case "delete" -> Files.delete(file);
+            case "truncate" -> Files.write(file, new byte[0]);
+            default -> Files.write(file, bytes);
+        }
+        history.restart();
+        try (BlockDevice view = history.device.view("a")) {
+            assertEquals(
+                    Kind.CORRUPT,
+                    assertThrows(BlockException.class, () -> SnapshotHistory.read(view))
+                            .kind());
+        }
+        history.expected.remove("a");
+        history.change(10);
+        history.check();
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"segments.0", "segments.1"})
+    void one_copy_of_the_list_is_enough(String copy) throws Exception {
+        history.change(20);
+        history.take("a");
+        history.change(20);
+        history.device.close();
+        Files.writeString(directory.resolve(copy), "rot");
+        history.restart();
+        history.check();
+        history.device.close();
+        Files.delete(directory.resolve(copy.equals("segments.0") ? "segments.1" : "segments.0"));
+        history.restart();
+        history.check();
+    }
+
+    @Test
+    void a_write_over_a_bad_sector_succeeds_and_costs_that_cluster() throws Exception {
+        history.write(0, SIZE);
+        history.take("a");
+        badSector = CLUSTER;
+        history.write(0, 3 * CLUSTER);
+        badSector = -1;
+        assertTrue(history.device.list().getFirst().damaged());
+        try (BlockDevice view = history.device.view("a")) {
+            assertThrows(BlockException.class, () -> view.read(CLUSTER, ByteBuffer.allocate(1)));
+            ByteBuffer first = ByteBuffer.allocate(CLUSTER);
+            view.read(0, first);
+            assertEquals(ByteBuffer.wrap(Objects.requireNonNull(history.expected.get("a")), 0, CLUSTER), first.flip());
+        }
+    }
+
+    @Test
+    void a_snapshot_is_stable_under_concurrent_writes_cuts_and_merges() throws Exception {
+        history.change(30);
+        history.take("a");
+        AtomicBoolean isDone = new AtomicBoolean();
+        byte[] wanted = Objects.requireNonNull(history.expected.get("a"));
+        try (var threads = Executors.newVirtualThreadPerTaskExecutor()) {
+            List<Future<?>> running = new ArrayList<>();
+            for (int thread = 0; thread < 6; thread++) {
+                boolean reads = thread == 0;
+                running.add(threads.submit(() -> {
+                    while (!isDone.get()) {
+                        if (reads) {
+                            SnapshotHistory.check(history.device, "a", wanted);
+                        } else {
+                            history.change();
+                            history.device.flush();
+                        }
+                    }
+                    return null;
+                }));
+            }
+            try {
+                for (int round = 0; round < Rounds.of(40); round++) {
+                    history.take("s" + round);
+                    history.device.zero(0, CLUSTER, WriteFlag.UNMAP);
+                    history.delete("s" + (round - history.random.nextInt(3)));
+                }
+            } finally {
+                isDone.set(true);
+            }
+            for (Future<?> each : running) {
+                each.get();
+            }
+        }
+        SnapshotHistory.check(history.device, "a", wanted);
+    }
+}
