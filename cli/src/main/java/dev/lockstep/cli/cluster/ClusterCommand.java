@@ -38,6 +38,7 @@ import picocli.CommandLine.Parameters;
             ClusterCommand.Drain.class,
             ClusterCommand.Resume.class,
             ClusterCommand.Remove.class,
+            ShutdownCommand.class,
             AddEtcdCommand.class,
             ClusterCommand.Configure.class,
             ClusterCommand.Recover.class,
@@ -55,7 +56,7 @@ public final class ClusterCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: init, join, invite, status, drain, resume, remove, add-etcd, set, recover or serve");
+                "a command is required: init, join, invite, status, drain, resume, remove, shutdown, add-etcd, set, recover or serve");
     }
 
     @Command(

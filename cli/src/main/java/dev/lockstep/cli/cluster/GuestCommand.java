@@ -5,6 +5,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -27,6 +28,7 @@ import picocli.CommandLine.Parameters;
             GuestCommand.Start.class,
             GuestCommand.Stop.class,
             GuestCommand.Migrate.class,
+            GuestSetCommand.class,
             GuestCommand.Remove.class
         },
         footer = {
@@ -39,7 +41,7 @@ import picocli.CommandLine.Parameters;
 public final class GuestCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: add, list, start, stop, migrate or remove");
+        throw new UsageError("a command is required: add, list, start, stop, migrate, set or remove");
     }
 
     /// A command that stores a request for one guest, and waits for its result.
@@ -107,7 +109,7 @@ public final class GuestCommand implements Callable<Integer> {
 
     @Command(
             name = "start",
-            description = "Start a guest, and keep it running.",
+            description = "Start a guest or resume a paused one, and keep it running.",
             footer = {"", "Example:", "  lockstep guest start vm1"})
     static final class Start extends Request {}
 
@@ -182,7 +184,15 @@ public final class GuestCommand implements Callable<Integer> {
                     guests.isEmpty()
                             ? "The cluster has no guests; see `lockstep guest add`."
                             : StatusText.guests(guests));
-            guests.forEach(guest -> guest.notes().forEach(note -> text.append("\n" + guest.name() + ": " + note)));
+            for (GuestStatus guest : guests) {
+                guest.notes().forEach(note -> text.append("\n" + guest.name() + ": " + note));
+                if (guest.restartCause() != null) {
+                    text.append("\n%s: last restarted because %s".formatted(guest.name(), guest.restartCause()));
+                }
+                if (guest.policy() != null && !guest.policy().equals(GuestPolicy.DEFAULT)) {
+                    text.append("\n" + guest.name() + ": " + GuestSetCommand.describe(guest.policy()));
+                }
+            }
             print(Json.array().addAll(guests.stream().map(RecordJson::tree).toList()), text.toString());
         }
     }

@@ -16,7 +16,6 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
-import java.util.concurrent.CountDownLatch;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 import picocli.CommandLine.Command;
@@ -39,6 +38,9 @@ import picocli.CommandLine.Spec;
         footer = {"", "Example:", "  lockstep cluster serve --config /etc/lockstep/cluster.host"})
 final class ServeCommand implements Callable<Integer> {
     static final Duration HEARTBEAT_TIMEOUT_DEFAULT = Duration.ofSeconds(3);
+
+    /// Leaves 5 minutes of the unit's `TimeoutStopSec` for the stop itself.
+    private static final Duration STOP_WAIT_MAX = Duration.ofMinutes(15);
 
     @Option(names = "--name", required = true, paramLabel = "NAME", description = "This host's name in the cluster.")
     private String name = "";
@@ -105,6 +107,13 @@ final class ServeCommand implements Callable<Integer> {
             description = "How long another host may be silent before its volumes fail over. Default: 3.")
     private Duration heartbeatTimeout = HEARTBEAT_TIMEOUT_DEFAULT;
 
+    @Option(
+            names = "--stop-wait",
+            paramLabel = "SECONDS",
+            description =
+                    "How long a stop waits while a guest on another host cannot write without this host. Default: 300; at most 900.")
+    private Duration stopWait = Duration.ofMinutes(5);
+
     @Mixin
     private MetricsOption metrics = new MetricsOption();
 
@@ -120,7 +129,8 @@ final class ServeCommand implements Callable<Integer> {
             socketAccess.applyTo(List.of(export), service::close);
             metrics.serve(service.client()::execute, service::close);
             service.awaitJoining();
-            return new ServerProcess.Server(export.absolute().toString(), new CountDownLatch(1)::await, service::close);
+            return new ServerProcess.Server(
+                    export.absolute().toString(), service::awaitShutdown, () -> service.stop(stopWait));
         });
     }
 
@@ -137,6 +147,9 @@ final class ServeCommand implements Callable<Integer> {
         socketAccess.check(export instanceof Address.Unix);
         if (control instanceof Address.Tcp) {
             throw new UsageError("--control must be a Unix socket; write unix:PATH");
+        }
+        if (stopWait.compareTo(STOP_WAIT_MAX) > 0) {
+            throw new UsageError("--stop-wait must be at most %d seconds".formatted(STOP_WAIT_MAX.toSeconds()));
         }
         if (heartbeatTimeout.isZero()) {
             throw new UsageError("--heartbeat-timeout must be more than 0");

@@ -87,7 +87,9 @@ public final class StatusText {
                 guests,
                 guest -> Json.object()
                         .put("GUEST", guest.name())
-                        .put("STATE", guest.state())
+                        .put(
+                                "STATE",
+                                guest.state() + (guest.pauseReason() == null ? "" : " (" + guest.pauseReason() + ")"))
                         .put("HOST", guest.host())
                         .put("VOLUMES", String.join(",", guest.volumes())));
     }

@@ -4,6 +4,7 @@ import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.qmp.Json;
@@ -93,7 +94,11 @@ public final class VolumeCommand implements Callable<Integer> {
 
     @Command(
             name = "resize",
-            description = {"Grow a volume.", "", "An NBD client sees the new size when it connects again."},
+            description = {
+                "Grow a volume.",
+                "",
+                "A running guest of the cluster is notified. Another NBD client sees the new size when it connects again."
+            },
             footer = {"", "Example:", "  lockstep volume resize vm1 200G"})
     static final class Resize extends Named {
         @Parameters(
@@ -104,7 +109,15 @@ public final class VolumeCommand implements Callable<Integer> {
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            print(client.resize(name, size.count()));
+            VolumeStatus volume = client.resize(name, size.count());
+            if (volume.guest() != null) {
+                printProgress(client.execute(
+                                "guest-resize",
+                                Json.object().put("volume", name).put("size", volume.sizeBytes()))
+                        .path("message")
+                        .asText());
+            }
+            print(volume);
         }
     }
 

@@ -109,7 +109,7 @@ final class QmpReplies {
                 "volume-status volume-create volume-adopt volume-resize volume-set volume-move volume-recover",
                 ReplyTable.describe(sample(VolumeStatus.class), List.of(VolumeStatus.class)));
         add.accept(
-                "guest-start guest-stop guest-migrate",
+                "guest-start guest-stop guest-migrate guest-set",
                 ReplyTable.describe(sample(GuestStatus.class), List.of(GuestStatus.class)));
         add.accept(
                 "cluster-etcd-members cluster-add-etcd",
@@ -126,6 +126,9 @@ final class QmpReplies {
                 ReplyTable.describe(sample(ClusterClient.Recovery.class), List.of(ClusterClient.Recovery.class)));
         replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
         replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
+        add.accept("cluster-shutdown cluster-cancel-shutdown", "");
+        replies.put("cluster-stop", "Reply: an object with a member (str) for each host.\n");
+        replies.put("guest-resize", "Reply: `message` (str).\n");
         replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");
         replies.put("volume-verify", "Reply: as for [`colo-verify`](#colo-verify).\n");
         replies.put("query-volumes", "Reply: a list of the replies of [`colo-status`](#colo-status).\n");

@@ -11,6 +11,8 @@ public enum Feature {
     VOLUME_IDS("telling volumes of the same name apart", 2),
     SCRUBBING("scrubbing", 2),
     PREFERRED_COPY("--prefer", 2),
+    /// Resuming, resizing, the start order, rules between guests, and the coordinated stop.
+    GUEST_CONTROL("this command", 2),
     SNAPSHOTS("taking snapshots", 2),
     SCHEDULES("running schedules", 2),
     VHOST_USER("vhost-user-blk", 2),

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.guest;
 
 import java.util.HashSet;
+import java.util.Objects;
 import java.util.Set;
 import java.util.function.Consumer;
 
@@ -8,11 +9,14 @@ import java.util.function.Consumer;
 ///
 /// @param host the only host that may run the guest
 /// @param destination in the phase `MIGRATING`, the host that receives the guest. In the phase `RUNNING`, the
-///     host that an operator has asked for, or [#ANY_HOST]. Otherwise empty
+///     host that an operator has asked for, or [#ANY_HOST]. In the phase `STARTING`, [#ANY_HOST] while its host
+///     offers it to better ones, and that host once it keeps it. Otherwise empty
 /// @param fenced the volumes whose primary has confirmed [#writers]
 /// @param deposed the hosts that may still have an instance or a definition, which they must discard
 /// @param failed the hosts that could not start or receive the guest since it last reached a host
 /// @param error the cause of the last such failure; empty if there was none
+/// @param condition what applies to the instance beyond its phase. Hosts of format 1 drop it
+/// @param restartCause why the guest was last restarted, since it was last stopped; empty if it was not
 record Guest(
         Definition definition,
         Request request,
@@ -22,7 +26,9 @@ record Guest(
         Set<String> fenced,
         Set<String> deposed,
         Set<String> failed,
-        String error) {
+        String error,
+        Condition condition,
+        String restartCause) {
     /// The destination of a migration that any host may accept.
     static final String ANY_HOST = "*";
 
@@ -48,7 +54,43 @@ record Guest(
         RESUMING
     }
 
+    /// The condition of a guest's instance. The names are stored in the catalog.
+    enum Condition {
+        NORMAL,
+        /// Paused by an operator.
+        SUSPENDED,
+        /// Paused by libvirt, for another reason than an I/O error.
+        PAUSED,
+        IO_ERROR,
+        NO_SPACE,
+        /// `guest start` waits for the host to resume it.
+        RESUME_REQUESTED,
+        /// Its host's service was stopped cleanly, and has left it running.
+        SERVICE_STOPPED,
+        /// It is powered off and started again, because its caches do not match its volumes.
+        WRITES_LOST,
+        /// `cluster shutdown` stops it, so its end is not a request to stay off.
+        HALTING;
+
+        static Condition of(Instance instance) {
+            return switch (instance) {
+                case SUSPENDED -> SUSPENDED;
+                case PAUSED -> PAUSED;
+                case IO_ERROR -> IO_ERROR;
+                case NO_SPACE -> NO_SPACE;
+                default -> NORMAL;
+            };
+        }
+
+        /// Whether the guest is started again however its instance ends.
+        boolean forcesRestart() {
+            return this == WRITES_LOST || this == HALTING;
+        }
+    }
+
     Guest {
+        condition = Objects.requireNonNullElse(condition, Condition.NORMAL);
+        restartCause = Objects.requireNonNullElse(restartCause, "");
         fenced = Set.copyOf(fenced);
         deposed = Set.copyOf(deposed);
         failed = Set.copyOf(failed);
@@ -56,7 +98,18 @@ record Guest(
 
     /// Returns the record of a new guest, which is started on a host unless it is running there.
     static Guest added(Definition definition, String host) {
-        return new Guest(definition, Request.RUNNING, Phase.STARTING, host, "", Set.of(), Set.of(), Set.of(), "");
+        return new Guest(
+                definition,
+                Request.RUNNING,
+                Phase.STARTING,
+                host,
+                host,
+                Set.of(),
+                Set.of(),
+                Set.of(),
+                "",
+                Condition.NORMAL,
+                "");
     }
 
     String name() {
@@ -69,6 +122,11 @@ record Guest(
             return Set.of();
         }
         return phase == Phase.MIGRATING ? Set.of(host, destination) : Set.of(host);
+    }
+
+    /// Whether the record shows a QEMU process.
+    boolean hasInstance() {
+        return phase != Phase.OFF && phase != Phase.STARTING;
     }
 
     /// Whether every volume enforces [#writers].
@@ -95,6 +153,21 @@ record Guest(
         });
     }
 
+    /// Asks the host to resume the instance if it is paused. If that host's service is stopped, the guest no
+    /// longer waits for it.
+    Guest resumeRequested() {
+        return phase == Phase.RUNNING && condition != Condition.WRITES_LOST ? in(Condition.RESUME_REQUESTED) : this;
+    }
+
+    Guest in(Condition next) {
+        return edit(draft -> draft.condition = next);
+    }
+
+    /// Lets better hosts take a guest that is starting, or ends that offer.
+    Guest offered(boolean open) {
+        return edit(draft -> draft.destination = open ? ANY_HOST : host);
+    }
+
     /// Asks for a migration of a running guest, or withdraws the request if the destination is empty.
     Guest migrationRequested(String to) {
         return edit(draft -> {
@@ -110,6 +183,7 @@ record Guest(
     Guest running() {
         return edit(draft -> {
             draft.request = phase == Phase.OFF ? Request.RUNNING : request;
+            draft.destination = phase == Phase.STARTING ? "" : destination;
             draft.phase = Phase.RUNNING;
             draft.forgetFailures();
         });
@@ -119,6 +193,8 @@ record Guest(
         return edit(draft -> {
             draft.request = Request.STOPPED;
             draft.phase = Phase.OFF;
+            draft.condition = Condition.NORMAL;
+            draft.restartCause = "";
             draft.destination = "";
             draft.forgetFailures();
         });
@@ -130,9 +206,17 @@ record Guest(
             draft.deposed.addAll(writers());
             draft.deposed.remove(next);
             draft.host = next;
-            draft.destination = "";
+            draft.destination = next.equals(host) ? "" : next;
             draft.phase = Phase.STARTING;
+            draft.condition = Condition.NORMAL;
         });
+    }
+
+    /// Starts a guest again whose instance has ended or is lost.
+    ///
+    /// @param cause empty if the instance was meant to end
+    Guest restartingOn(String next, String cause) {
+        return startingOn(next).edit(draft -> draft.restartCause = cause);
     }
 
     Guest migratingTo(String next) {
@@ -194,6 +278,8 @@ record Guest(
         String host = Guest.this.host;
         String destination = Guest.this.destination;
         String error = Guest.this.error;
+        Condition condition = Guest.this.condition;
+        String restartCause = Guest.this.restartCause;
         final Set<String> fenced = new HashSet<>(Guest.this.fenced);
         final Set<String> deposed = new HashSet<>(Guest.this.deposed);
         final Set<String> failed = new HashSet<>(Guest.this.failed);
@@ -204,7 +290,18 @@ record Guest(
         }
 
         Guest build() {
-            return new Guest(definition, request, phase, host, destination, fenced, deposed, failed, error);
+            return new Guest(
+                    definition,
+                    request,
+                    phase,
+                    host,
+                    destination,
+                    fenced,
+                    deposed,
+                    failed,
+                    error,
+                    condition,
+                    restartCause);
         }
     }
 }

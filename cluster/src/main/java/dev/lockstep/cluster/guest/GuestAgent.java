@@ -3,6 +3,7 @@ package dev.lockstep.cluster.guest;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestCatalog.Entry;
+import dev.lockstep.cluster.guest.GuestContext.Storage;
 import dev.lockstep.cluster.guest.GuestRules.Action;
 import dev.lockstep.cluster.guest.GuestRules.Command;
 import dev.lockstep.nbd.Address;
@@ -10,9 +11,11 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import java.util.Locale;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.Semaphore;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -25,7 +28,14 @@ final class GuestAgent implements AutoCloseable {
     /// The distance of the port for migrations from a host's `listen` port.
     private static final int TUNNEL_PORT_OFFSET = 2;
 
+    /// How long a resumed guest runs before its state counts, so that one which pauses again at once stays listed
+    /// as paused.
+    private static final Duration RESUME_CHECK_DELAY = Duration.ofMillis(500);
+
+    private static final Duration TURN_POLL_INTERVAL = Duration.ofMillis(500);
+
     private final GuestHost host;
+    private final StartOrder order;
     private final GuestCatalog catalog;
     private final LibvirtHelper libvirt = LibvirtHelper.SYSTEM;
 
@@ -38,6 +48,7 @@ final class GuestAgent implements AutoCloseable {
     GuestAgent(GuestHost host, GuestCatalog catalog) {
         this.host = host;
         this.catalog = catalog;
+        order = new StartOrder(host.monitors(), System::nanoTime);
     }
 
     /// Makes a volume of which this host is the primary enforce the guest's writers, and confirms that in the
@@ -52,33 +63,101 @@ final class GuestAgent implements AutoCloseable {
         }
     }
 
+    /// Returns the state of a guest's volumes on this host. It does not block.
+    Storage storage(Guest guest) {
+        Set<String> volumes = guest.definition().volumes();
+        if (!guest.host().equals(host.name())) {
+            return Storage.UNAVAILABLE;
+        }
+        if (volumes.stream().anyMatch(host.volumes()::hasLostWrites)) {
+            return Storage.WRITES_LOST;
+        }
+        return volumes.stream().allMatch(volume -> host.volumes().serves(volume, 0))
+                ? Storage.SERVING
+                : Storage.UNAVAILABLE;
+    }
+
+    /// Returns whether the start order lets a guest start. If not, it returns after a short pause.
+    boolean awaitTurn(Guest guest) throws InterruptedException {
+        boolean mayStart = order.mayStart(guest, catalog.roster(catalog.store().view()));
+        if (!mayStart) {
+            Thread.sleep(TURN_POLL_INTERVAL);
+        }
+        return mayStart;
+    }
+
+    /// Resumes a guest that an I/O error has paused, while the catalog is unavailable. If the guest has been
+    /// restarted elsewhere, its volumes reject this instance, which pauses again.
+    void resumeWithoutCatalog(Guest guest) throws IOException, InterruptedException {
+        if (libvirt.state(guest.definition()).awaitsStorage() && storage(guest) == Storage.SERVING) {
+            Guest _ = carryOut(Command.RESUME, guest, catalog.store().view());
+        }
+    }
+
+    /// Records that a guest keeps running while this host's service is stopped. It fails while the host shuts
+    /// down.
+    void leaveRunning(Guest guest) throws IOException, InterruptedException {
+        if (libvirt.state(guest.definition()).isActive()) {
+            catalog.change(guest.name(), (latest, _) -> {
+                if (!latest.host().equals(host.name())
+                        || latest.phase() != Guest.Phase.RUNNING
+                        || latest.condition().forcesRestart()) {
+                    return latest;
+                }
+                boolean lost = storage(latest) == Storage.WRITES_LOST;
+                return latest.in(lost ? Guest.Condition.WRITES_LOST : Guest.Condition.SERVICE_STOPPED);
+            });
+        }
+    }
+
     /// Decides again from the newest catalog and from libvirt, and acts. Returns whether the next step may
     /// follow at once.
     ///
     /// @param vacant how long this host has observed the vacancy of `read` with the hosts `seen`
-    boolean step(Entry read, GuestRules.Hosts seen, Duration vacant) throws IOException, InterruptedException {
+    boolean step(Entry read, GuestRules.Hosts seen, boolean hostAnswers, Duration vacant)
+            throws IOException, InterruptedException {
         Guest guest = read.guest();
         ClusterView view = catalog.current();
         GuestRules.Hosts hosts = GuestCatalog.hosts(view, host.name());
         if (!catalog.find(view, guest.name()).equals(Optional.of(read)) || !hosts.equals(seen)) {
             return true;
         }
-        Optional<Action> action =
-                GuestRules.decide(guest, hosts, libvirt.state(guest.definition()), vacant, freeBytes());
+        Instance instance = libvirt.state(guest.definition());
+        GuestContext context = catalog.roster(view).context(guest, storage(guest), hostAnswers);
+        Optional<Action> action = GuestRules.decide(guest, hosts, context, instance, vacant, freeBytes());
         if (action.isEmpty()) {
             return false;
         }
+        if (action.get() == Command.START && !awaitTurn(guest)) {
+            return true;
+        }
         Guest next = carryOut(action.get(), guest, view);
-        if (catalog.replace(read, next)
-                && (next.phase() != guest.phase() || !next.host().equals(guest.host()))) {
+        // Two rivals that lose their host together must not both choose this one.
+        boolean claims =
+                !guest.writers().contains(host.name()) && next.writers().contains(host.name());
+        List<String> rivals = catalog.roster(view).rivalsOn(guest, host.name());
+        if (catalog.replace(
+                read,
+                next,
+                latest -> !claims || rivals.equals(catalog.roster(latest).rivalsOn(guest, host.name())))) {
+            logChange(guest, next);
+        }
+        // The pause slows down a guest that keeps crashing, or that keeps finding its pool full.
+        return action.get() != Command.START && action.get() != Command.SHUT_DOWN && action.get() != Command.RESUME;
+    }
+
+    private static void logChange(Guest guest, Guest next) {
+        if (!describe(guest).equals(describe(next))) {
             LOG.info("{}: {} -> {}", guest.name(), describe(guest), describe(next));
         }
-        // The pause after a start slows down a guest that keeps crashing.
-        return action.get() != Command.START && action.get() != Command.SHUT_DOWN;
+        if (guest.hasInstance() && !next.hasInstance() && !next.restartCause().isEmpty()) {
+            LOG.warn("{}: restarting it, because {}", guest.name(), next.restartCause());
+        }
     }
 
     private static String describe(Guest guest) {
-        return guest.phase().name().toLowerCase(Locale.ROOT) + " on " + guest.host();
+        String condition = guest.condition() == Guest.Condition.NORMAL ? "" : " (" + guest.condition() + ")";
+        return (guest.phase() + condition).toLowerCase(Locale.ROOT).replace('_', ' ') + " on " + guest.host();
     }
 
     /// Returns the record after an action.
@@ -98,7 +177,11 @@ final class GuestAgent implements AutoCloseable {
             case Command.MIGRATE -> migrate(guest, view);
             case Command.RESUME -> {
                 libvirt.run("resume", domain);
-                yield guest.running();
+                if (guest.phase() == Guest.Phase.RESUMING) {
+                    yield guest.running();
+                }
+                Thread.sleep(RESUME_CHECK_DELAY);
+                yield guest;
             }
             case Command.DISCARD -> {
                 libvirt.run("discard", domain);
@@ -112,6 +195,8 @@ final class GuestAgent implements AutoCloseable {
     }
 
     private Guest start(Guest guest) {
+        // A new instance has no caches, so earlier losses do not concern it.
+        guest.definition().volumes().forEach(volume -> host.volumes().setSupervised(volume, false));
         try {
             libvirt.define(guest.definition());
             libvirt.run("start", guest.definition());
@@ -129,7 +214,7 @@ final class GuestAgent implements AutoCloseable {
                     host.tls(),
                     libvirt,
                     Objects.requireNonNull(host.socket().toAbsolutePath().getParent()));
-            return guest.migrated();
+            return GuestRules.migrated(guest, storage(guest));
         } catch (IOException e) {
             return logged(guest.migrationAborted(String.valueOf(e.getMessage())));
         }

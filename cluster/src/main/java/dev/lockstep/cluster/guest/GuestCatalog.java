@@ -17,6 +17,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -41,6 +42,7 @@ final class GuestCatalog {
 
     private final CatalogStore store;
     private final Map<String, Parsed> parsed = new ConcurrentHashMap<>();
+    private volatile @Nullable GuestRoster lastRoster;
 
     GuestCatalog(CatalogStore store) {
         this.store = store;
@@ -57,6 +59,15 @@ final class GuestCatalog {
         return values.entrySet().stream()
                 .flatMap(value -> parse(value.getKey(), value.getValue()).stream())
                 .toList();
+    }
+
+    GuestRoster roster(ClusterView view) {
+        GuestRoster known = lastRoster;
+        if (known == null || !known.view().equals(view)) {
+            known = new GuestRoster(view, list(view).stream().map(Entry::guest).toList());
+            lastRoster = known;
+        }
+        return known;
     }
 
     Optional<Entry> find(ClusterView view, String name) {
@@ -141,10 +152,15 @@ final class GuestCatalog {
 
     /// Replaces a record, unless it has changed since it was read. Returns whether it was replaced.
     boolean replace(Entry read, Guest next) throws IOException, InterruptedException {
+        return replace(read, next, _ -> true);
+    }
+
+    /// Replaces a record, unless it has changed or the newest view fails a condition. Returns whether it did.
+    boolean replace(Entry read, Guest next, Predicate<ClusterView> condition) throws IOException, InterruptedException {
         AtomicBoolean replaced = new AtomicBoolean();
         if (!next.equals(read.guest())) {
             ClusterView _ = store.update(view -> {
-                replaced.set(find(view, next.name()).equals(Optional.of(read)));
+                replaced.set(find(view, next.name()).equals(Optional.of(read)) && condition.test(view));
                 return replaced.get() ? write(view, next) : new CatalogEdit();
             });
         }
@@ -154,7 +170,7 @@ final class GuestCatalog {
     private static CatalogEdit write(ClusterView view, Guest guest) {
         CatalogEdit edit = new CatalogEdit();
         if (guest.request() == Guest.Request.REMOVED && guest.isFenced()) {
-            edit.delete(GUESTS + guest.name());
+            edit.delete(GUESTS + guest.name()).delete(GuestPolicy.PREFIX + guest.name());
             guest.definition().volumes().forEach(volume -> edit.delete(VOLUMES + volume));
         } else {
             edit.put(GUESTS + guest.name(), new Entry(view.catalog().version(), guest));

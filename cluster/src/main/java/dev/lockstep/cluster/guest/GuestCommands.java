@@ -3,8 +3,10 @@ package dev.lockstep.cluster.guest;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.ShutdownRecord;
 import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.cluster.guest.Guest.Request;
 import dev.lockstep.control.command.Argument;
@@ -147,7 +149,13 @@ final class GuestCommands {
     }
 
     private JsonNode start(Start request) throws IOException, InterruptedException {
-        catalog.change(request.name(), (guest, _) -> managed(guest).requested(Request.RUNNING));
+        catalog.change(request.name(), (guest, view) -> {
+            if (ShutdownRecord.of(view.catalog()).isPresent()) {
+                throw new IOException("the cluster is shutting down; run `lockstep cluster shutdown --cancel` first");
+            }
+            Guest requested = managed(guest).requested(Request.RUNNING);
+            return Feature.GUEST_CONTROL.isOn(view, guest.host()) ? requested.resumeRequested() : requested;
+        });
         return awaitRequested(request.name(), request.timeout());
     }
 
@@ -197,7 +205,7 @@ final class GuestCommands {
 
     private GuestStatus status(String name) throws IOException {
         ClusterView view = catalog.store().view();
-        return GuestStatus.of(catalog.require(view, name).guest(), view);
+        return catalog.roster(view).status(catalog.require(view, name).guest());
     }
 
     private JsonNode migrate(Migrate request) throws IOException, InterruptedException {
@@ -206,16 +214,31 @@ final class GuestCommands {
         String source = catalog.require(catalog.current(), name).guest().host();
         catalog.change(name, (guest, view) -> {
             String state = GuestStatus.of(guest, view).state();
-            if (!state.equals("running") || !guest.host().equals(source)) {
+            if (!(state.equals("running") || state.equals("paused"))
+                    || !guest.host().equals(source)) {
                 throw new IOException("its state is '%s', and only a running guest can be migrated".formatted(state));
             }
             if (to.equals(source)) {
                 return guest.migrationRequested("");
             }
             GuestRules.Hosts hosts = GuestCatalog.hosts(view, source);
-            if (hosts.up().stream()
-                    .noneMatch(it ->
-                            !it.equals(source) && hosts.takesGuests(it) && (request.to() == null || to.equals(it)))) {
+            GuestRoster roster = catalog.roster(view);
+            List<String> allowed = hosts.up().stream()
+                    .filter(it ->
+                            !it.equals(source) && hosts.takesGuests(it) && (request.to() == null || to.equals(it)))
+                    .toList();
+            if (!allowed.isEmpty()
+                    && allowed.stream()
+                            .noneMatch(it -> roster.rivalsOn(guest, it).isEmpty())) {
+                throw new IOException(
+                        ("it is kept apart from %s, which runs on %s. Move that guest first, or change the"
+                                        + " rule with `lockstep guest set --apart-from`")
+                                .formatted(
+                                        roster.rivalsOn(guest, allowed.getFirst())
+                                                .getFirst(),
+                                        allowed.getFirst()));
+            }
+            if (allowed.isEmpty()) {
                 throw new IOException("%s online and not drained; see `lockstep cluster status`"
                         .formatted(
                                 request.to() == null

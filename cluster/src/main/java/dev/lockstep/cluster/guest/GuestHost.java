@@ -1,9 +1,12 @@
 package dev.lockstep.cluster.guest;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.Optional;
 import java.util.Set;
 
@@ -11,12 +14,18 @@ import java.util.Set;
 ///
 /// @param export the NBD socket, which must have the same path on all hosts
 /// @hidden
-public record GuestHost(String name, Address export, PairTls tls, Volumes volumes) {
+public record GuestHost(String name, Address export, PairTls tls, Volumes volumes, Monitors monitors) {
     Path socket() throws IOException {
         if (export instanceof Address.Unix(Path path)) {
             return path;
         }
         throw new IOException("guests need a Unix socket, but this host exports the volumes at " + export);
+    }
+
+    /// The monitors of the cluster's hosts, including this one. Implementations are thread-safe.
+    public interface Monitors {
+        JsonNode execute(String host, String command, ObjectNode arguments, Duration timeout)
+                throws IOException, InterruptedException;
     }
 
     /// The volumes of the cluster, as one host reaches them. Implementations are thread-safe.
@@ -30,6 +39,20 @@ public record GuestHost(String name, Address export, PairTls tls, Volumes volume
         /// @param hosts empty for all
         /// @throws IOException if this host is not the primary
         void setWriters(String volume, Set<String> hosts) throws IOException, InterruptedException;
+
+        /// Sets whether a guest on this host uses a volume. If so, requests wait for a primary without a time
+        /// limit, and all of them fail after a loss of writes. False forgets that loss. It does not block.
+        void setSupervised(String volume, boolean supervised);
+
+        /// Whether a supervised volume lacks writes that this host has acknowledged. It does not block.
+        boolean hasLostWrites(String volume);
+
+        /// Whether this host has a route to the primary of a volume, and offers at least this size. It does not
+        /// block.
+        boolean serves(String volume, long minBytes);
+
+        /// Closes this host's NBD connections that were given a smaller size than the volume has now.
+        void disconnectOutdated(String volume);
 
         /// Returns the number of connections on all hosts that respond.
         int clients(String volume) throws IOException, InterruptedException;

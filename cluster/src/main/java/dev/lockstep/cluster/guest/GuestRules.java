@@ -1,13 +1,18 @@
 package dev.lockstep.cluster.guest;
 
+import dev.lockstep.cluster.guest.Guest.Condition;
 import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.cluster.guest.Guest.Request;
+import dev.lockstep.cluster.guest.GuestContext.Shutdown;
+import dev.lockstep.cluster.guest.GuestContext.Storage;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Comparator;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
+import java.util.function.Predicate;
 
 /// Decides what one host does next for one guest, without I/O, clocks or threads.
 ///
@@ -40,7 +45,16 @@ final class GuestRules {
         HOST_LOST,
         /// Its host is drained or cannot start it.
         NOT_STARTED,
-        MIGRATION
+        MIGRATION,
+        /// Its host could start it, but others have more of its replicas or none of its rivals.
+        OFFERED,
+        /// It runs on the same host as a rival.
+        SEPARATION;
+
+        /// Whether the guest stays where it is, unless a host is better.
+        boolean isOptional() {
+            return this == OFFERED || this == SEPARATION;
+        }
     }
 
     /// What a host does. The record must have been read before the instance was observed.
@@ -58,8 +72,8 @@ final class GuestRules {
         /// Migrates the domain, and leaves it paused. The result is stored with [Guest#migrated] or
         /// [Guest#migrationAborted].
         MIGRATE("migrating to another host"),
-        /// Success is stored with [Guest#running].
-        RESUME("resuming after its migration"),
+        /// After a migration, success is stored with [Guest#running].
+        RESUME("resuming"),
         /// Destroys and undefines the domain. Success is stored with [Guest#discardedOn].
         DISCARD("discarding this host's instance, because the guest belongs to another host");
 
@@ -74,28 +88,38 @@ final class GuestRules {
     ///
     /// @param vacant how long this host has observed the guest's [#vacancy]
     /// @param freeBytes the memory that is available on this host
-    static Optional<Action> decide(Guest guest, Hosts hosts, Instance instance, Duration vacant, long freeBytes) {
+    static Optional<Action> decide(
+            Guest guest, Hosts hosts, GuestContext context, Instance instance, Duration vacant, long freeBytes) {
         if (guest.request() == Request.REMOVED) {
             return Optional.empty();
         }
         String self = hosts.self();
         if (guest.host().equals(self)) {
-            return manage(guest, hosts, instance);
+            return manage(guest, hosts, context, instance, vacant);
         }
-        Optional<Vacancy> due =
-                vacancy(guest, hosts).filter(it -> vacant.compareTo(delay(it, guest, hosts, freeBytes)) >= 0);
+        boolean unfit =
+                guest.failed().contains(self) || freeBytes < guest.definition().memoryBytes();
+        Optional<Vacancy> due = vacancy(guest, hosts, context)
+                .filter(it -> !(unfit && it.isOptional()))
+                .filter(it -> vacant.compareTo(delay(it, guest, hosts, context, unfit)) >= 0);
         if (guest.writers().contains(self)) {
             return due.map(_ -> new Store(guest.migrationAborted("the source host was lost")));
         }
         if (instance.isActive() || guest.deposed().contains(self)) {
             return Optional.of(Command.DISCARD);
         }
-        return due.filter(it -> isCandidate(self, it, guest, hosts))
-                .map(it -> new Store(it == Vacancy.MIGRATION ? guest.migratingTo(self) : guest.startingOn(self)));
+        return due.filter(it -> candidates(it, guest, hosts, context).contains(self))
+                .map(it -> new Store(
+                        switch (it) {
+                            case MIGRATION, SEPARATION -> guest.migratingTo(self);
+                            case NOT_STARTED, OFFERED -> guest.startingOn(self);
+                            case HOST_LOST -> guest.restartingOn(self, "its host %s was lost".formatted(guest.host()));
+                        }));
     }
 
     /// Decides for the guest's own host.
-    private static Optional<Action> manage(Guest guest, Hosts hosts, Instance instance) {
+    private static Optional<Action> manage(
+            Guest guest, Hosts hosts, GuestContext context, Instance instance, Duration vacant) {
         boolean wanted = guest.request() == Request.RUNNING;
         return switch (guest.phase()) {
             // An operator has run `virsh start`.
@@ -104,80 +128,178 @@ final class GuestRules {
                 if (instance.isActive() || !wanted) {
                     yield store(instance.isActive() ? guest.running() : guest.stopped());
                 }
-                yield when(guest.isFenced() && !hosts.drained().contains(guest.host()), Command.START);
+                yield context.shutdown() == Shutdown.NONE ? start(guest, hosts, context, vacant) : Optional.empty();
             }
             case RUNNING -> {
                 if (instance.isActive()) {
-                    yield when(!wanted, guest.request() == Request.STOPPED ? Command.SHUT_DOWN : Command.DESTROY);
+                    yield supervise(guest, context, instance);
                 }
                 yield store(
-                        wanted && instance != Instance.SHUT_DOWN ? guest.startingOn(guest.host()) : guest.stopped());
+                        wanted
+                                        && (instance != Instance.SHUT_DOWN
+                                                || guest.condition().forcesRestart())
+                                ? guest.restartingOn(guest.host(), restartCause(guest, instance))
+                                : guest.stopped());
             }
-            case MIGRATING -> {
-                if (instance == Instance.MIGRATED) {
-                    yield store(guest.migrated());
-                }
-                if (!instance.isActive() || !wanted) {
-                    yield store(guest.migrationAborted("the guest has stopped"));
-                }
-                yield hosts.up().contains(guest.destination())
-                        ? when(guest.isFenced(), Command.MIGRATE)
-                        : store(guest.migrationAborted("that host was lost"));
-            }
+            case MIGRATING -> migrate(guest, hosts, context, instance);
             case RESUMING -> {
-                if (instance == Instance.PAUSED) {
+                if (instance.isPaused()
+                        && guest.condition() != Condition.SUSPENDED
+                        && guest.condition() != Condition.WRITES_LOST) {
                     yield Optional.of(Command.RESUME);
                 }
-                yield store(instance.isActive() ? guest.running() : guest.startingOn(guest.host()));
+                yield store(
+                        instance.isActive()
+                                ? guest.running()
+                                : guest.restartingOn(guest.host(), restartCause(guest, instance)));
             }
         };
     }
 
-    /// Returns why the guest needs another host; empty if it needs none.
-    static Optional<Vacancy> vacancy(Guest guest, Hosts hosts) {
-        if (guest.phase() == Phase.OFF || guest.request() == Request.REMOVED) {
+    private static String restartCause(Guest guest, Instance instance) {
+        return switch (guest.condition()) {
+            case HALTING -> "";
+            case WRITES_LOST -> "a volume had lost some of its writes";
+            default ->
+                instance == Instance.TERMINATED
+                        ? "QEMU was terminated by a signal; to keep a guest off, run `lockstep guest stop`"
+                        : "QEMU had ended without a shutdown, or its host had restarted";
+        };
+    }
+
+    /// Starts a guest that has no instance, unless a better host takes it first.
+    private static Optional<Action> start(Guest guest, Hosts hosts, GuestContext context, Duration vacant) {
+        if (hosts.drained().contains(guest.host())) {
             return Optional.empty();
         }
-        if (!hosts.up().contains(guest.host())) {
-            // This also fences a guest that should stop, whose host cannot report that it has.
-            return Optional.of(Vacancy.HOST_LOST);
+        int better = candidates(Vacancy.OFFERED, guest, hosts, context).size();
+        if (guest.destination().equals(Guest.ANY_HOST)) {
+            boolean expired = better == 0 || vacant.compareTo(CANDIDATE_STEP.multipliedBy(better + 1L)) >= 0;
+            return when(expired, new Store(guest.offered(false)));
         }
-        if (guest.request() != Request.RUNNING) {
+        return better > 0 && guest.destination().isEmpty()
+                ? store(guest.offered(true))
+                : when(guest.isFenced(), Command.START);
+    }
+
+    /// Decides for an active instance that is not migrating.
+    private static Optional<Action> supervise(Guest guest, GuestContext context, Instance instance) {
+        Condition condition = guest.condition();
+        if (guest.request() == Request.DESTROYED || condition == Condition.WRITES_LOST) {
+            return Optional.of(Command.DESTROY);
+        }
+        if (context.storage() == Storage.WRITES_LOST) {
+            return store(guest.in(Condition.WRITES_LOST));
+        }
+        boolean halts = context.shutdown() == Shutdown.SHUT_DOWN || context.shutdown() == Shutdown.POWER_OFF;
+        if (halts && condition != Condition.HALTING) {
+            return store(guest.in(Condition.HALTING));
+        }
+        if (context.shutdown() == Shutdown.POWER_OFF) {
+            return Optional.of(Command.DESTROY);
+        }
+        boolean stops = halts || guest.request() == Request.STOPPED;
+        // A paused guest does not see the power button.
+        if (instance.isPaused() && !instance.awaitsStorage() && (stops || condition == Condition.RESUME_REQUESTED)) {
+            return Optional.of(Command.RESUME);
+        }
+        Condition observed = Condition.of(instance);
+        boolean keeps = condition == Condition.HALTING
+                ? halts || observed == Condition.NORMAL
+                : condition == Condition.SUSPENDED && observed == Condition.PAUSED;
+        if (condition != observed && !keeps) {
+            return store(guest.in(observed));
+        }
+        return instance.awaitsStorage()
+                ? when(context.storage() == Storage.SERVING, Command.RESUME)
+                : when(stops, Command.SHUT_DOWN);
+    }
+
+    /// Decides for the source of a migration.
+    private static Optional<Action> migrate(Guest guest, Hosts hosts, GuestContext context, Instance instance) {
+        if (instance == Instance.MIGRATED) {
+            return store(migrated(guest, context.storage()));
+        }
+        if (!instance.isActive() || guest.request() != Request.RUNNING || context.storage() == Storage.WRITES_LOST) {
+            return store(guest.migrationAborted("the guest has stopped"));
+        }
+        if (!hosts.up().contains(guest.destination())) {
+            return store(guest.migrationAborted("that host was lost"));
+        }
+        if (instance != Instance.PAUSED && guest.condition() != Condition.of(instance)) {
+            return store(guest.in(Condition.of(instance)));
+        }
+        return when(guest.isFenced(), Command.MIGRATE);
+    }
+
+    /// Returns the record after a migration. Only the source knows whether the instance has lost writes.
+    static Guest migrated(Guest guest, Storage storage) {
+        return storage == Storage.WRITES_LOST ? guest.migrated().in(Condition.WRITES_LOST) : guest.migrated();
+    }
+
+    /// Returns why the guest needs another host; empty if it needs none.
+    static Optional<Vacancy> vacancy(Guest guest, Hosts hosts, GuestContext context) {
+        if (guest.phase() == Phase.OFF || guest.request() == Request.REMOVED || context.shutdown() != Shutdown.NONE) {
+            return Optional.empty();
+        }
+        boolean wanted = guest.request() == Request.RUNNING;
+        if (!hosts.up().contains(guest.host())) {
+            boolean waitsForService = wanted && guest.condition() == Condition.SERVICE_STOPPED && context.hostAnswers();
+            // This also fences a guest that should stop, whose host cannot report that it has.
+            return when(!waitsForService, Vacancy.HOST_LOST);
+        }
+        if (!wanted || guest.condition().forcesRestart()) {
             return Optional.empty();
         }
         boolean drained = hosts.drained().contains(guest.host());
         return switch (guest.phase()) {
-            case STARTING -> when(drained || guest.failed().contains(guest.host()), Vacancy.NOT_STARTED);
-            case RUNNING -> when(drained || !guest.destination().isEmpty(), Vacancy.MIGRATION);
+            case STARTING ->
+                drained || guest.failed().contains(guest.host())
+                        ? Optional.of(Vacancy.NOT_STARTED)
+                        : when(guest.destination().equals(Guest.ANY_HOST), Vacancy.OFFERED);
+            case RUNNING ->
+                drained || !guest.destination().isEmpty()
+                        ? Optional.of(Vacancy.MIGRATION)
+                        : when(context.yields(), Vacancy.SEPARATION);
             default -> Optional.empty();
         };
     }
 
-    private static boolean isCandidate(String host, Vacancy vacancy, Guest guest, Hosts hosts) {
+    /// Returns the hosts that may fill a vacancy, the best one first.
+    private static List<String> candidates(Vacancy vacancy, Guest guest, Hosts hosts, GuestContext context) {
         String asked = vacancy == Vacancy.MIGRATION ? guest.destination() : "";
-        return hosts.takesGuests(host)
-                && !host.equals(guest.host())
-                && (asked.isEmpty() || asked.equals(Guest.ANY_HOST) || asked.equals(host));
+        Predicate<String> improves = host -> !guest.failed().contains(host)
+                && (vacancy == Vacancy.SEPARATION
+                        ? !context.rivalHosts().contains(host)
+                        : context.cost(host) < context.cost(guest.host()));
+        // A hash of both names spreads the guests of one host over the others.
+        Comparator<String> preference = Comparator.<String, Boolean>comparing(guest.failed()::contains)
+                .thenComparingInt(context::cost)
+                .thenComparing(
+                        host -> UUID.nameUUIDFromBytes((guest.name() + "/" + host).getBytes(StandardCharsets.UTF_8)));
+        return hosts.up().stream()
+                .filter(host -> hosts.takesGuests(host) && !host.equals(guest.host()))
+                .filter(host -> !context.excluded().contains(host))
+                .filter(host -> asked.isEmpty() || asked.equals(Guest.ANY_HOST) || asked.equals(host))
+                .filter(host -> !vacancy.isOptional() || improves.test(host))
+                .sorted(preference)
+                .toList();
     }
 
     /// Returns how long this host leaves a vacancy to the guest's host and to better candidates.
-    private static Duration delay(Vacancy vacancy, Guest guest, Hosts hosts, long freeBytes) {
-        String self = hosts.self();
-        // A hash of both names spreads the guests of one host over the others.
-        Comparator<String> preference = Comparator.<String, Boolean>comparing(guest.failed()::contains)
-                .thenComparing(
-                        host -> UUID.nameUUIDFromBytes((guest.name() + "/" + host).getBytes(StandardCharsets.UTF_8)));
-        long better = hosts.up().stream()
-                .filter(host -> isCandidate(host, vacancy, guest, hosts) && preference.compare(host, self) < 0)
-                .count();
+    private static Duration delay(Vacancy vacancy, Guest guest, Hosts hosts, GuestContext context, boolean unfit) {
+        List<String> better = candidates(vacancy, guest, hosts, context).stream()
+                .takeWhile(host -> !host.equals(hosts.self()))
+                .toList();
         Duration first = switch (vacancy) {
             case HOST_LOST -> Duration.ofSeconds(guest.definition().restartAfterSeconds());
             case NOT_STARTED -> guest.failed().contains(guest.host()) ? RETRY_IN_PLACE : Duration.ZERO;
-            case MIGRATION -> Duration.ZERO;
+            case MIGRATION, OFFERED, SEPARATION -> Duration.ZERO;
         };
-        boolean unfit =
-                guest.failed().contains(self) || freeBytes < guest.definition().memoryBytes();
-        return first.plus(CANDIDATE_STEP.multipliedBy(better)).plus(unfit ? LAST_RESORT : Duration.ZERO);
+        boolean breaksRule = context.rivalHosts().contains(hosts.self())
+                && !context.rivalHosts().containsAll(better);
+        return first.plus(CANDIDATE_STEP.multipliedBy(better.size()))
+                .plus(unfit ? LAST_RESORT : breaksRule ? LAST_RESORT.dividedBy(2) : Duration.ZERO);
     }
 
     private static Optional<Action> store(Guest next) {

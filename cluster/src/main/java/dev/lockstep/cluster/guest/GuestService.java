@@ -1,17 +1,29 @@
 package dev.lockstep.cluster.guest;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestCatalog.Entry;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.control.command.Command;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -25,6 +37,7 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class GuestService implements AutoCloseable {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
+    private static final Duration LEAVE_TIMEOUT = Duration.ofSeconds(10);
     private static final Duration TICK = Duration.ofMillis(500);
     private static final Duration WATCH_RETRY = Duration.ofSeconds(5);
 
@@ -35,14 +48,19 @@ public final class GuestService implements AutoCloseable {
     private final AtomicBoolean changed = new AtomicBoolean();
     private final Thread thread;
 
-    /// Only `thread` uses these three.
+    /// Only `thread` uses these five.
     private final Map<String, Tasks> guests = new HashMap<>();
 
     private final Map<String, PacedTask> fences = new HashMap<>();
+    private final Map<String, HostProbe> probes = new HashMap<>();
+    private Set<String> supervised = Set.of();
     private @Nullable Thread watcher;
 
-    /// The UUIDs of the active domains, as libvirt has last reported them.
-    private volatile Set<String> active = Set.of();
+    /// The active domains by UUID, as libvirt has last reported them.
+    private volatile Map<String, Instance> active = Map.of();
+
+    /// The [System#nanoTime] since which each of them has been reported.
+    private final Map<String, Long> activeSince = new ConcurrentHashMap<>();
 
     private volatile boolean closed;
 
@@ -63,14 +81,58 @@ public final class GuestService implements AutoCloseable {
 
     /// Returns the commands for the host's monitor.
     public List<Command<?>> commands() {
-        return new GuestCommands(host, catalog).commands();
+        List<Command<?>> commands = new ArrayList<>(new GuestCommands(host, catalog).commands());
+        commands.add(PolicyCommand.create(catalog));
+        commands.addAll(new DiskResize(host, catalog).commands());
+        commands.add(Command.query(
+                StartOrder.UPTIMES,
+                "Returns for how many seconds this host has seen each of its guests running.",
+                _ -> uptimes()));
+        return commands;
+    }
+
+    private JsonNode uptimes() {
+        ObjectNode seconds = Json.object();
+        for (Guest guest : ownInstances()) {
+            Long since = activeSince.get(guest.definition().uuid());
+            if (since != null) {
+                seconds.put(guest.name(), TimeUnit.NANOSECONDS.toSeconds(System.nanoTime() - since));
+            }
+        }
+        return seconds;
+    }
+
+    /// Returns the guests whose record shows an instance on this host.
+    private List<Guest> ownInstances() {
+        return catalog.list(catalog.store().view()).stream()
+                .map(Entry::guest)
+                .filter(guest -> guest.hasInstance() && guest.host().equals(host.name()))
+                .filter(guest -> guest.request() != Guest.Request.REMOVED)
+                .toList();
     }
 
     /// Returns the status of all guests, ordered by name.
     public List<GuestStatus> status(ClusterView view) {
+        GuestRoster roster = catalog.roster(view);
         return catalog.list(view).stream()
-                .map(entry -> GuestStatus.of(entry.guest(), view))
+                .map(Entry::guest)
+                // Without etcd, this host cannot record that its guest is paused or resumed.
+                .map(guest -> !view.isCurrent() && isOwnAndActive(guest)
+                        ? guest.in(Guest.Condition.of(assumed(guest)))
+                        : guest)
+                .map(roster::status)
                 .toList();
+    }
+
+    private Instance assumed(Guest guest) {
+        return active.getOrDefault(guest.definition().uuid(), Instance.OFF);
+    }
+
+    private boolean isOwnAndActive(Guest guest) {
+        return guest.phase() == Guest.Phase.RUNNING
+                && guest.request() != Guest.Request.REMOVED
+                && guest.host().equals(host.name())
+                && assumed(guest).isActive();
     }
 
     /// Returns the definitions of all guests, ordered by name.
@@ -88,11 +150,15 @@ public final class GuestService implements AutoCloseable {
             changed.set(false);
             ClusterView view = catalog.store().view();
             List<Entry> entries = catalog.list(view);
+            superviseVolumes(entries);
             if (view.isCurrent()) {
                 GuestRules.Hosts hosts = GuestCatalog.hosts(view, host.name());
-                entries.forEach(entry -> check(entry, hosts));
+                GuestRoster roster = catalog.roster(view);
+                probes.keySet().removeAll(hosts.up());
+                entries.forEach(entry -> check(entry, hosts, roster));
             } else {
                 guests.values().forEach(tasks -> tasks.timer().reset());
+                entries.forEach(entry -> checkWithoutCatalog(entry.guest()));
             }
             guests.entrySet()
                     .removeIf(it -> !it.getValue().steps().isBusy()
@@ -112,7 +178,45 @@ public final class GuestService implements AutoCloseable {
         fences.values().forEach(PacedTask::interrupt);
     }
 
-    private void check(Entry entry, GuestRules.Hosts hosts) {
+    private void superviseVolumes(List<Entry> entries) {
+        Set<String> used = entries.stream()
+                .map(Entry::guest)
+                .filter(guest -> guest.hasInstance() && guest.writers().contains(host.name()))
+                .flatMap(guest -> guest.definition().volumes().stream())
+                .collect(Collectors.toSet());
+        Stream.concat(supervised.stream(), used.stream())
+                .forEach(volume -> host.volumes().setSupervised(volume, used.contains(volume)));
+        supervised = used;
+    }
+
+    private Tasks tasks(Guest guest) {
+        return guests.computeIfAbsent(
+                guest.name(), name -> new Tasks(new PacedTask("guest " + name, this::wakeUp), new VacancyTimer()));
+    }
+
+    private void checkWithoutCatalog(Guest guest) {
+        if (isOwnAndActive(guest)
+                && assumed(guest).awaitsStorage()
+                && guest.condition() != Guest.Condition.WRITES_LOST
+                && agent.storage(guest) == GuestContext.Storage.SERVING) {
+            tasks(guest).steps().offer(GuestRules.Command.RESUME, () -> {
+                agent.resumeWithoutCatalog(guest);
+                return false;
+            });
+        }
+    }
+
+    private boolean hostAnswers(Guest guest, GuestRules.Hosts hosts, ClusterView view) {
+        HostRecord record = view.catalog().hosts().get(guest.host());
+        return guest.condition() == Guest.Condition.SERVICE_STOPPED
+                && !hosts.up().contains(guest.host())
+                && record != null
+                && record.mode() != HostRecord.Mode.REMOVED
+                && probes.computeIfAbsent(guest.host(), _ -> new HostProbe())
+                        .isRefused(Address.parse(record.monitor()));
+    }
+
+    private void check(Entry entry, GuestRules.Hosts hosts, GuestRoster roster) {
         Guest guest = entry.guest();
         for (String volume : guest.definition().volumes()) {
             boolean confirmed = guest.fenced().contains(volume);
@@ -127,31 +231,63 @@ public final class GuestService implements AutoCloseable {
                         });
             }
         }
-        Tasks tasks = guests.computeIfAbsent(
-                guest.name(), name -> new Tasks(new PacedTask("guest " + name, this::wakeUp), new VacancyTimer()));
-        Duration vacant = tasks.timer().observe(guest, hosts, System.nanoTime());
-        Instance assumed = active.contains(guest.definition().uuid()) ? Instance.RUNNING : Instance.OFF;
-        GuestRules.decide(guest, hosts, assumed, vacant, Long.MAX_VALUE)
-                .ifPresent(action -> tasks.steps().offer(action, () -> agent.step(entry, hosts, vacant)));
+        Tasks tasks = tasks(guest);
+        boolean hostAnswers = hostAnswers(guest, hosts, roster.view());
+        GuestContext context = roster.context(guest, agent.storage(guest), hostAnswers);
+        Duration vacant = tasks.timer().observe(guest, hosts, context, System.nanoTime());
+        GuestRules.decide(guest, hosts, context, assumed(guest), vacant, Long.MAX_VALUE)
+                .ifPresent(action -> tasks.steps().offer(action, () -> {
+                    // A guest that waits for its turn causes no requests to etcd or libvirt.
+                    boolean waits = action == GuestRules.Command.START && !agent.awaitTurn(guest);
+                    return waits || agent.step(entry, hosts, hostAnswers, vacant);
+                }));
     }
 
     private void watch() {
         try {
             while (!closed) {
                 try {
-                    LibvirtHelper.SYSTEM.watch(uuids -> {
-                        active = uuids;
-                        wakeUp();
-                    });
+                    LibvirtHelper.SYSTEM.watch(this::setActive);
                 } catch (IOException e) {
                     // A host without libvirt is normal. A step that needs it logs a warning.
                     LOG.debug("cannot watch libvirt: {}", e.getMessage());
-                    active = Set.of();
+                    setActive(Map.of());
                 }
                 Thread.sleep(WATCH_RETRY);
             }
         } catch (InterruptedException _) {
             // The service is stopping.
+        }
+    }
+
+    private void setActive(Map<String, Instance> domains) {
+        activeSince.keySet().retainAll(domains.keySet());
+        domains.keySet().forEach(uuid -> activeSince.putIfAbsent(uuid, System.nanoTime()));
+        active = domains;
+        wakeUp();
+    }
+
+    /// Records that this host's guests outlast its service, so that no other host restarts them while this one has
+    /// power. It follows [#close], and returns within 10 s.
+    public void leaveGuestsRunning() throws InterruptedException {
+        if (!catalog.store().view().isCurrent()) {
+            return;
+        }
+        ExecutorService calls = Executors.newVirtualThreadPerTaskExecutor();
+        try {
+            for (Guest guest : ownInstances()) {
+                calls.execute(() -> {
+                    try {
+                        agent.leaveRunning(guest);
+                    } catch (IOException | InterruptedException e) {
+                        LOG.debug("{} will count as lost: {}", guest.name(), e.getMessage());
+                    }
+                });
+            }
+            calls.shutdown();
+            boolean _ = calls.awaitTermination(LEAVE_TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
+        } finally {
+            var _ = calls.shutdownNow();
         }
     }
 

@@ -2,19 +2,26 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.ShutdownRecord;
+import dev.lockstep.cluster.guest.Guest.Condition;
 import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.cluster.guest.Guest.Request;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The status of a guest.
 ///
-/// @param state `running`, `migrating`, `stopping`, `stopped`, `fencing` (it waits for its volumes),
-///     `starting`, `lost` (its host is offline) or `removing`
+/// @param state `running`, `paused`, `resuming`, `migrating`, `stopping`, `stopped`, `fencing` (it waits for its
+///     volumes), `starting`, `lost` (its host is offline) or `removing`
 /// @param requested `running` or `stopped`
 /// @param destination the host that it is migrating to; null if there is none
+/// @param pauseReason `operator`, `I/O error`, `no space`, `service stopped` or `libvirt`; null unless it is
+///     paused
+/// @param restartCause why it was last restarted, since it was last stopped; null if it was not
+/// @param policy what `guest set` has stored; null from a host of an earlier release
 /// @param notes what needs attention, one message each
 /// @hidden
 public record GuestStatus(
@@ -25,11 +32,20 @@ public record GuestStatus(
         @Nullable String destination,
         List<String> volumes,
         int restartAfterSeconds,
+        @Nullable String pauseReason,
+        @Nullable String restartCause,
+        @Nullable GuestPolicy policy,
         List<String> notes) {
+    /// Returns the status without the guest's policy, for which see [GuestRoster#status].
     static GuestStatus of(Guest guest, ClusterView view) {
+        return of(guest, view, GuestPolicy.DEFAULT, List.of());
+    }
+
+    static GuestStatus of(Guest guest, ClusterView view, GuestPolicy policy, List<String> policyNotes) {
         List<String> volumes = guest.definition().volumes().stream().sorted().toList();
         String state = state(guest, view);
-        List<String> notes = new ArrayList<>();
+        List<String> notes = new ArrayList<>(policyNotes);
+        conditionNote(guest).filter(_ -> !state.equals("lost")).ifPresent(notes::add);
         if (state.equals("lost")) {
             notes.add("its host %s is offline".formatted(guest.host()));
         } else if (state.equals("fencing") || state.equals("removing")) {
@@ -55,21 +71,67 @@ public record GuestStatus(
                 guest.phase() == Phase.MIGRATING ? guest.destination() : null,
                 volumes,
                 guest.definition().restartAfterSeconds(),
+                state.equals("paused") ? pauseReason(guest) : null,
+                guest.restartCause().isEmpty() ? null : guest.restartCause(),
+                policy,
                 notes);
+    }
+
+    private static @Nullable String pauseReason(Guest guest) {
+        return switch (guest.condition()) {
+            case SUSPENDED -> "operator";
+            case PAUSED -> "libvirt";
+            case IO_ERROR -> "I/O error";
+            case NO_SPACE -> "no space";
+            case SERVICE_STOPPED -> "service stopped";
+            default -> null;
+        };
+    }
+
+    private static Optional<String> conditionNote(Guest guest) {
+        return Optional.ofNullable(
+                switch (guest.condition()) {
+                    case PAUSED ->
+                        "libvirt has paused it; see `virsh domstate --reason` on %s. `lockstep guest start` resumes it"
+                                .formatted(guest.host());
+                    case IO_ERROR -> "an I/O error has paused it; it continues when its volumes serve again";
+                    case NO_SPACE ->
+                        "it is paused for lack of space; it continues when the pools of its volumes have some";
+                    case SERVICE_STOPPED ->
+                        ("its I/O waits until the service on %s runs again. It is restarted elsewhere if that host loses"
+                                        + " power or its network, or after `lockstep guest start`")
+                                .formatted(guest.host());
+                    case WRITES_LOST -> "a volume has lost some of its writes, so it is restarted";
+                    default -> null;
+                });
     }
 
     private static String state(Guest guest, ClusterView view) {
         if (guest.request() == Request.REMOVED) {
             return "removing";
         }
+        boolean halted = ShutdownRecord.of(view.catalog()).isPresent();
+        if (halted && guest.phase() == Phase.STARTING) {
+            return "stopped";
+        }
         if (guest.phase() != Phase.OFF && view.isCurrent() && !view.online().containsKey(guest.host())) {
-            return "lost";
+            return guest.condition() == Condition.SERVICE_STOPPED ? "paused" : "lost";
         }
         return switch (guest.phase()) {
             case OFF -> "stopped";
             case STARTING ->
                 guest.request() != Request.RUNNING ? "stopping" : guest.isFenced() ? "starting" : "fencing";
-            case RUNNING -> guest.request() == Request.RUNNING ? "running" : "stopping";
+            case RUNNING -> {
+                if (guest.request() != Request.RUNNING
+                        || guest.condition() == Condition.WRITES_LOST
+                        || (halted && guest.condition() == Condition.HALTING)) {
+                    yield "stopping";
+                }
+                if (guest.condition() == Condition.RESUME_REQUESTED) {
+                    yield "resuming";
+                }
+                yield pauseReason(guest) == null ? "running" : "paused";
+            }
             case MIGRATING, RESUMING -> "migrating";
         };
     }

@@ -11,9 +11,11 @@ import java.net.UnixDomainSocketAddress;
 import java.nio.channels.Channels;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Path;
+import java.util.HashMap;
 import java.util.List;
-import java.util.Set;
+import java.util.Map;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 
 /// The client of `packaging/hooks/guest-helper`, which describes the protocol and limits the time of each
 /// request. Thread-safe; an interrupt ends a call.
@@ -56,16 +58,38 @@ record LibvirtHelper(Path socket) {
         return connect("receive\n");
     }
 
-    /// Reports the UUIDs of the active domains after each change. It ends only with an exception.
-    void watch(Consumer<Set<String>> listener) throws IOException {
+    /// Reports the active domains by UUID after each change. It ends only with an exception.
+    void watch(Consumer<Map<String, Instance>> listener) throws IOException {
         try (SocketChannel channel = connect("watch\n")) {
             BufferedReader lines = new BufferedReader(new InputStreamReader(Channels.newInputStream(channel), UTF_8));
             String line;
             while ((line = lines.readLine()) != null && line.startsWith("active")) {
-                listener.accept(Set.copyOf(List.of(line.split(" +"))));
+                listener.accept(parseActive(line));
             }
             throw new IOException(line == null ? "libvirt has closed the connection" : line);
         }
+    }
+
+    private static Map<String, Instance> parseActive(String line) {
+        List<String> parts = List.of(line.split(" *;"));
+        Map<String, Instance> active = new HashMap<>();
+        Stream.of(parts.getFirst().split(" +")).skip(1).forEach(uuid -> active.put(uuid, Instance.RUNNING));
+        parts.stream()
+                .skip(1)
+                .map(paused -> paused.split(" ", 2))
+                .filter(words -> words.length == 2 && Instance.parse(words[1]).isPaused())
+                .forEach(words -> active.put(words[0], Instance.parse(words[1])));
+        return Map.copyOf(active);
+    }
+
+    /// Returns the `<disk>` element with which a running domain uses a volume over NBD; empty if it has none.
+    String nbdDisk(Definition guest, String volume) throws IOException {
+        return call("disk " + guest.uuid(), volume + "\n");
+    }
+
+    /// Makes a running domain reconnect to a volume, and notifies its guest of the volume's size.
+    void resize(Definition guest, String volume, long sizeBytes) throws IOException {
+        String _ = call("resize " + guest.uuid(), volume + " " + sizeBytes + "\n");
     }
 
     private String call(String request, String body) throws IOException {

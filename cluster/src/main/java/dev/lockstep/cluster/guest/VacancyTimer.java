@@ -10,8 +10,8 @@ final class VacancyTimer {
     private Optional<Observed> observed = Optional.empty();
     private long sinceNanos;
 
-    Duration observe(Guest guest, GuestRules.Hosts hosts, long nowNanos) {
-        Optional<Observed> now = GuestRules.vacancy(guest, hosts).map(it -> new Observed(it, guest.host()));
+    Duration observe(Guest guest, GuestRules.Hosts hosts, GuestContext context, long nowNanos) {
+        Optional<Observed> now = GuestRules.vacancy(guest, hosts, context).map(it -> new Observed(it, guest.host()));
         if (now.isEmpty() || !now.equals(observed)) {
             observed = now;
             sinceNanos = nowNanos;

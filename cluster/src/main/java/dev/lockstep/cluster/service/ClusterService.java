@@ -40,6 +40,8 @@ public final class ClusterService implements AutoCloseable {
     private final VolumeCreation creation;
     private final Scrubber scrubber;
     private final GuestService guests;
+    private final StopGate stopGate;
+    private final ClusterShutdown shutdown;
     private final Scheduler scheduler;
 
     private ClusterService(LocalHost host, NodeHost nodes) {
@@ -50,10 +52,16 @@ public final class ClusterService implements AutoCloseable {
         workers = new VolumeWorkers(host, name -> new VolumeWorker(name, host, nodes, peers, planning::lost));
         creation = new VolumeCreation(host, nodes, peers);
         scrubber = new Scrubber(host, nodes);
+        stopGate = new StopGate(host, nodes, peers);
+        shutdown = new ClusterShutdown(host, nodes, peers, workers);
         HostConfig config = host.config();
         guests = new GuestService(
                 new GuestHost(
-                        config.name(), config.export(), config.tls(), new GuestVolumes(nodes, host.store(), client())),
+                        config.name(),
+                        config.export(),
+                        config.tls(),
+                        new GuestVolumes(nodes, host.store(), client()),
+                        peers::execute),
                 host.store());
         scheduler = new Scheduler(config.name(), host.store(), guests::definitions);
     }
@@ -94,6 +102,8 @@ public final class ClusterService implements AutoCloseable {
     private void run() throws IOException, InterruptedException {
         register(new HostCommands(host, peers, workers, guests).commands());
         register(guests.commands());
+        register(List.of(stopGate.command()));
+        register(shutdown.commands());
         register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host)));
         register(new VolumeCommands(host, scrubber, peers, creation).commands());
         register(new RecoveryCommands(host, nodes, peers, workers).commands());
@@ -107,6 +117,7 @@ public final class ClusterService implements AutoCloseable {
         creation.start();
         scrubber.start();
         guests.start();
+        shutdown.start();
         scheduler.start();
     }
 
@@ -152,6 +163,7 @@ public final class ClusterService implements AutoCloseable {
         control.close();
         scheduler.close();
         guests.close();
+        shutdown.close();
         planning.close();
         creation.close();
         scrubber.close();
@@ -164,6 +176,29 @@ public final class ClusterService implements AutoCloseable {
         host.crash();
         nodes.crash();
         workers.close();
+    }
+
+    /// Waits until `cluster shutdown` has stopped this host's volumes, and the process should end.
+    public void awaitShutdown() throws InterruptedException {
+        shutdown.awaitExit();
+    }
+
+    /// Stops like [#close], with regard for guests. It first keeps serving while a guest on another host cannot
+    /// write without this host, and then records that this host's guests wait for the service.
+    ///
+    /// @param waitMax how long it keeps serving at most
+    public void stop(Duration waitMax) throws IOException {
+        try {
+            if (!shutdown.isExiting()) {
+                stopGate.await(waitMax, () -> guests.status(store().view()));
+                guests.close();
+                guests.leaveGuestsRunning();
+            }
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        } finally {
+            close();
+        }
     }
 
     /// Hands the primaries over to other hosts, and stops.

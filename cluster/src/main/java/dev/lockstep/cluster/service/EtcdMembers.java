@@ -85,6 +85,21 @@ final class EtcdMembers {
         }
     }
 
+    /// Returns, for each member that this host is configured with, the hosts of the cluster at its address. It
+    /// works without etcd.
+    static List<List<String>> hostsOfMembers(ClusterView view, ArbiterOptions configured) {
+        List<Address> members = configured.members();
+        try {
+            members = view.catalog()
+                    .get(KEY)
+                    .map(url -> ArbiterOptions.parse(url, null, null, null).members())
+                    .orElse(members);
+        } catch (IllegalArgumentException _) {
+            // The configured addresses stay in use.
+        }
+        return members.stream().map(it -> hostsAt(view, ip(it.toString()))).toList();
+    }
+
     /// Returns the members; none if the cluster uses an existing etcd.
     List<EtcdMember> list() throws IOException, InterruptedException {
         return list(_ -> true);

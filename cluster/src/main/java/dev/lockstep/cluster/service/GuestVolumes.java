@@ -11,7 +11,7 @@ import java.io.IOException;
 import java.util.Optional;
 import java.util.Set;
 
-/// Lets guests fence the volumes of which this host is the primary.
+/// The volumes as the guests of this host use them.
 record GuestVolumes(NodeHost nodes, CatalogStore store, ClusterClient client) implements GuestHost.Volumes {
     @Override
     public Optional<Set<String>> writers(String volume) {
@@ -39,6 +39,26 @@ record GuestVolumes(NodeHost nodes, CatalogStore store, ClusterClient client) im
                         it.membership().filter(own -> own.version() >= stored).isPresent())
                 .orElseThrow(() -> new IOException("this host does not have its newest membership record"));
         node.setWriters(hosts);
+    }
+
+    @Override
+    public void setSupervised(String volume, boolean supervised) {
+        nodes.served(volume).ifPresent(it -> it.volume().setSupervised(supervised));
+    }
+
+    @Override
+    public boolean hasLostWrites(String volume) {
+        return nodes.served(volume).filter(it -> it.volume().hasLostWrites()).isPresent();
+    }
+
+    @Override
+    public boolean serves(String volume, long minBytes) {
+        return nodes.serves(volume, minBytes);
+    }
+
+    @Override
+    public void disconnectOutdated(String volume) {
+        nodes.served(volume).ifPresent(it -> it.clients().disconnectOutdated());
     }
 
     @Override

@@ -62,6 +62,7 @@ final class StatusBuilder {
         catalog.presentHosts().forEach(host -> attention.addAll(hostNotes(host)));
         attention.addAll(LinkWatch.notes(view, reports.keySet()));
         attention.addAll(etcdNotes);
+        ClusterShutdown.note(view).ifPresent(attention::add);
         volumes.forEach(volume ->
                 volume.notes().forEach(note -> attention.add("volume %s: %s".formatted(volume.name(), note))));
         guests.forEach(guest ->

@@ -6,10 +6,13 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.cluster.guest.Guest.Condition;
 import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.cluster.guest.Guest.Request;
+import dev.lockstep.cluster.guest.GuestContext.Shutdown;
 import dev.lockstep.cluster.guest.SimulatedGuest.Host;
 import java.util.List;
+import java.util.Map;
 import java.util.Random;
 import java.util.Set;
 import org.junit.jupiter.api.BeforeEach;
@@ -112,6 +115,119 @@ class GuestRulesTest {
     }
 
     @Test
+    void a_guest_that_an_io_error_has_paused_is_resumed_when_its_volumes_serve() {
+        guest.unavailable.add("data");
+        first.instance = Instance.IO_ERROR;
+        guest.run(SETTLE_SECONDS);
+        assertEquals(Instance.IO_ERROR, first.instance);
+        assertEquals(Condition.IO_ERROR, guest.record.condition());
+        guest.unavailable.clear();
+        guest.full = true;
+        guest.run(SETTLE_SECONDS);
+        assertEquals(Condition.NO_SPACE, guest.record.condition());
+        guest.full = false;
+        assertEquals(first, settled(1));
+        assertEquals(Condition.NORMAL, guest.record.condition());
+    }
+
+    @Test
+    void a_guest_that_an_operator_has_paused_stays_paused_until_it_is_started() {
+        first.instance = Instance.SUSPENDED;
+        guest.drained.add("h0");
+        guest.run(SETTLE_SECONDS);
+        assertEquals(1, guest.migrations);
+        assertTrue(guest.active().getFirst().instance.isPaused());
+        assertEquals(Condition.SUSPENDED, guest.record.condition());
+        guest.change(Guest::resumeRequested);
+        assertNotEquals(first, settled(1));
+    }
+
+    @Test
+    void a_paused_guest_is_resumed_for_its_shutdown() {
+        first.instance = Instance.SUSPENDED;
+        guest.change(it -> it.requested(Request.STOPPED));
+        guest.run(SETTLE_SECONDS);
+        assertEquals(Phase.OFF, guest.record.phase());
+    }
+
+    @Test
+    void a_guest_that_has_lost_writes_or_was_terminated_is_restarted_with_a_notice() {
+        first.lostWrites = true;
+        assertEquals(first, settled(2));
+        assertEquals("a volume had lost some of its writes", guest.record.restartCause());
+        first.instance = Instance.TERMINATED;
+        assertEquals(first, settled(3));
+        assertTrue(guest.record.restartCause().startsWith("QEMU was terminated by a signal"));
+    }
+
+    @Test
+    void a_guest_waits_for_a_stopped_service_while_its_host_has_power() {
+        first.stopService();
+        guest.run(10 * SETTLE_SECONDS);
+        first.recover();
+        assertEquals(first, settled(1));
+        first.stopService();
+        guest.run(SETTLE_SECONDS);
+        first.cutPower();
+        assertNotEquals(first, settled(2));
+    }
+
+    @Test
+    void a_paused_instance_that_was_deposed_is_not_resumed() {
+        first.stopService();
+        guest.change(Guest::resumeRequested);
+        guest.run(SETTLE_SECONDS);
+        assertEquals(Instance.IO_ERROR, first.instance);
+        first.recover();
+        assertNotEquals(first, settled(2));
+    }
+
+    @Test
+    void a_shutdown_of_the_cluster_keeps_the_guest_off_only_while_it_lasts() {
+        guest.shutdown = Shutdown.WAIT;
+        assertEquals(first, settled(1));
+        guest.shutdown = Shutdown.SHUT_DOWN;
+        guest.run(SETTLE_SECONDS);
+        first.cutPower();
+        guest.run(SETTLE_SECONDS);
+        assertEquals(List.of(), guest.active());
+        first.recover();
+        guest.shutdown = Shutdown.NONE;
+        assertEquals(first, settled(2));
+        assertEquals("", guest.record.restartCause());
+    }
+
+    @Test
+    void a_restart_prefers_a_host_with_replicas() {
+        guest.missingReplicas.putAll(Map.of("h0", 2, "h1", 1));
+        assertEquals(first, settled(1));
+        first.instance = Instance.OFF;
+        assertEquals("h2", settled(2).name);
+        guest.host("h2").cutPower();
+        assertEquals("h1", settled(3).name);
+    }
+
+    @Test
+    void a_guest_starts_in_place_if_the_better_hosts_do_not_take_it() {
+        guest.missingReplicas.put("h0", 2);
+        guest.hosts.forEach(host -> host.freeBytes = 0);
+        first.instance = Instance.OFF;
+        assertEquals(first, settled(2));
+    }
+
+    @Test
+    void a_guest_shares_a_host_with_a_rival_only_while_there_is_no_other() {
+        guest.missingReplicas.put("h2", 2);
+        guest.rivalHosts.add("h1");
+        guest.drained.add("h0");
+        assertEquals("h2", settled(1).name);
+        guest.host("h2").cutPower();
+        assertEquals("h1", settled(2).name);
+        guest.drained.clear();
+        assertEquals(first, settled(2));
+    }
+
+    @Test
     void no_history_lets_two_instances_write_and_each_one_converges() {
         int migrations = 0;
         for (int round = 0; round < Rounds.of(15); round++) {
@@ -133,7 +249,7 @@ class GuestRulesTest {
         for (int fault = 0; fault < 60; fault++) {
             Host any = guest.hosts.get(random.nextInt(guest.hosts.size()));
             Host host = random.nextBoolean() ? any : guest.host(guest.record.host());
-            switch (random.nextInt(20)) {
+            switch (random.nextInt(27)) {
                 case 0 -> host.cutPower();
                 case 1 -> host.killService();
                 case 2 -> host.connected = false;
@@ -158,6 +274,15 @@ class GuestRulesTest {
                             || (mayStop && guest.record.phase() != Phase.OFF);
                     guest.change(it -> it.requested(Request.RUNNING));
                 }
+                case 17 -> host.stopService();
+                case 18 -> host.lostWrites = host.instance.isActive();
+                case 19 -> guest.shutdown = List.of(Shutdown.values()).get(random.nextInt(Shutdown.values().length));
+                case 20 -> guest.shutdown = Shutdown.NONE;
+                case 21 -> guest.missingReplicas.put(host.name, random.nextInt(3));
+                case 22 -> {
+                    guest.rivalHosts.clear();
+                    guest.rivalHosts.add(host.name);
+                }
                 default ->
                     guest.hosts.stream().filter(_ -> random.nextBoolean()).forEach(Host::recover);
             }
@@ -168,6 +293,7 @@ class GuestRulesTest {
         }
 
         guest.unreliable = false;
+        guest.shutdown = Shutdown.NONE;
         guest.unavailable.clear();
         guest.drained.remove("h0");
         for (Host host : guest.hosts) {

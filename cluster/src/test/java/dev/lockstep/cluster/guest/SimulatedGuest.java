@@ -3,6 +3,8 @@ package dev.lockstep.cluster.guest;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.cluster.guest.GuestContext.Shutdown;
+import dev.lockstep.cluster.guest.GuestContext.Storage;
 import dev.lockstep.cluster.guest.GuestRules.Action;
 import dev.lockstep.cluster.guest.GuestRules.Command;
 import java.time.Duration;
@@ -32,6 +34,12 @@ final class SimulatedGuest {
 
     final List<Host> hosts;
     final Set<String> drained = new HashSet<>();
+    final Set<String> rivalHosts = new HashSet<>();
+    final Map<String, Integer> missingReplicas = new HashMap<>();
+    Shutdown shutdown = Shutdown.NONE;
+
+    /// Whether writes fail with `ENOSPC`.
+    boolean full;
 
     /// Whether replies are lost and migrations fail at random.
     boolean unreliable;
@@ -112,6 +120,9 @@ final class SimulatedGuest {
     private void write() {
         Set<String> writing = new HashSet<>();
         for (Host host : hosts) {
+            if (host.instance == Instance.RUNNING && (full || host.lostWrites)) {
+                host.instance = full ? Instance.NO_SPACE : Instance.IO_ERROR;
+            }
             for (String volume : VOLUMES) {
                 Set<String> allowed = writers.getOrDefault(volume, Set.of());
                 if (host.instance == Instance.RUNNING && (allowed.isEmpty() || allowed.contains(host.name))) {
@@ -134,6 +145,12 @@ final class SimulatedGuest {
         /// Whether the service is suspended between two steps.
         boolean frozen;
 
+        /// Whether the host refuses connections, because its service was stopped.
+        boolean answers;
+
+        /// Whether a volume lacks writes of this host's instance.
+        boolean lostWrites;
+
         boolean startFails;
         long freeBytes = MEMORY;
 
@@ -150,13 +167,33 @@ final class SimulatedGuest {
             steps.clear();
         }
 
+        void stopService() {
+            if (connected
+                    && instance.isActive()
+                    && record.host().equals(name)
+                    && record.phase() == Guest.Phase.RUNNING
+                    && !record.condition().forcesRestart()) {
+                change(it -> it.in(Guest.Condition.SERVICE_STOPPED));
+            }
+            killService();
+            answers = true;
+            instance = instance == Instance.RUNNING ? Instance.IO_ERROR : instance;
+        }
+
+        private Storage storage() {
+            return lostWrites ? Storage.WRITES_LOST : unavailable.isEmpty() ? Storage.SERVING : Storage.UNAVAILABLE;
+        }
+
         void cutPower() {
             killService();
+            answers = false;
+            lostWrites = false;
             instance = Instance.OFF;
         }
 
         void recover() {
             connected = true;
+            answers = false;
             frozen = false;
         }
 
@@ -181,8 +218,16 @@ final class SimulatedGuest {
                     .map(host -> host.name)
                     .collect(Collectors.toSet());
             GuestRules.Hosts view = new GuestRules.Hosts(name, up, Set.copyOf(drained));
-            Duration vacant = timer.observe(read, view, nowNanos);
-            steps.add(() -> GuestRules.decide(read, view, instance, vacant, freeBytes)
+            GuestContext context = new GuestContext(
+                    storage(),
+                    shutdown,
+                    host(read.host()).answers,
+                    Set.of(),
+                    Set.copyOf(rivalHosts),
+                    rivalHosts.contains(read.host()),
+                    Map.copyOf(missingReplicas));
+            Duration vacant = timer.observe(read, view, context, nowNanos);
+            steps.add(() -> GuestRules.decide(read, view, context, instance, vacant, freeBytes)
                     .ifPresent(action -> steps.add(() -> {
                         Guest next = carryOut(action, read);
                         steps.add(() -> {
@@ -204,10 +249,11 @@ final class SimulatedGuest {
                 }
                 case Command.RESUME -> {
                     instance = instance.isActive() ? Instance.RUNNING : instance;
-                    yield guest.running();
+                    yield guest.phase() == Guest.Phase.RESUMING ? guest.running() : guest;
                 }
                 case Command.SHUT_DOWN, Command.DESTROY -> {
-                    instance = instance.isActive() ? Instance.SHUT_DOWN : instance;
+                    boolean ends = action == Command.DESTROY ? instance.isActive() : instance == Instance.RUNNING;
+                    instance = ends ? Instance.SHUT_DOWN : instance;
                     yield guest;
                 }
             };
@@ -218,6 +264,7 @@ final class SimulatedGuest {
                 return guest.startFailed("libvirt has failed");
             }
             instance = Instance.RUNNING;
+            lostWrites = false;
             memory = new HashMap<>(writes);
             boots++;
             return guest.running();
@@ -230,6 +277,7 @@ final class SimulatedGuest {
                 return guest.migrationAborted("libvirt has failed");
             }
             destination.instance = Instance.PAUSED;
+            destination.lostWrites = false;
             destination.memory = new HashMap<>(memory);
             // If the last reply is lost, libvirt resumes the source although the destination is complete.
             if (unreliable && random.nextInt(3) == 0) {
@@ -237,7 +285,7 @@ final class SimulatedGuest {
             }
             instance = Instance.MIGRATED;
             migrations++;
-            return guest.migrated();
+            return GuestRules.migrated(guest, storage());
         }
 
         @Override

@@ -250,6 +250,11 @@ public final class NodeHost implements AutoCloseable {
         return find(volume).map(entry -> entry.volume().clients().count()).orElse(0);
     }
 
+    /// Returns a volume as this host's clients use it.
+    public Optional<HostVolume> served(String volume) {
+        return find(volume).map(HostedVolume::volume);
+    }
+
     /// Whether the clients on this host are the ones that write to a volume.
     public boolean isWriter(String volume) {
         return find(volume).filter(entry -> entry.volume().volume().isOwner()).isPresent();
@@ -309,11 +314,20 @@ public final class NodeHost implements AutoCloseable {
         end(ReplicaNode::closeUnbounded);
     }
 
-    private void end(HostedVolume.Ending ending) throws IOException {
+    /// Stops all replicas like [#close], and accepts no further volumes. The monitor keeps running.
+    public void detachAll() throws IOException {
+        beginStop(ReplicaNode::closeUnbounded).await(BoundedStop.TIMEOUT_MIN, () -> false);
+    }
+
+    private BoundedStop beginStop(HostedVolume.Ending ending) {
         closed = true;
         Map<String, Closeable> stops = new TreeMap<>();
         volumes().forEach(volume -> stops.put(volume, () -> detach(volume, ending)));
-        BoundedStop stop = new BoundedStop(stops, Thread.ofVirtual().factory());
+        return new BoundedStop(stops, Thread.ofVirtual().factory());
+    }
+
+    private void end(HostedVolume.Ending ending) throws IOException {
+        BoundedStop stop = beginStop(ending);
         try {
             stop.await(BoundedStop.TIMEOUT_MIN, () -> false);
         } finally {

@@ -9,8 +9,8 @@ import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import java.io.IOException;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Supplier;
@@ -30,7 +30,10 @@ public final class ClientServer implements Exports {
     private final String volume;
     private final Supplier<Optional<String>> refusal;
     private final SharedServer server;
-    private final Set<Runnable> connections = ConcurrentHashMap.newKeySet();
+
+    /// What ends each connection, and the export that it was given.
+    private final Map<Runnable, Export> connections = new ConcurrentHashMap<>();
+
     private final List<VhostUserServer> devices = new CopyOnWriteArrayList<>();
 
     private volatile Exports offered = Exports.of();
@@ -79,7 +82,18 @@ public final class ClientServer implements Exports {
 
     /// Closes all connections without waiting. Their requests go unanswered.
     public void disconnectAll() {
-        connections.forEach(Runnable::run);
+        connections.keySet().forEach(Runnable::run);
+    }
+
+    /// Closes the connections that were given a smaller size than new ones are, without waiting.
+    public void disconnectOutdated() {
+        connections.forEach((disconnect, given) -> {
+            if (list().stream()
+                    .anyMatch(now -> now.name().equals(given.name())
+                            && now.root().size() > given.root().size())) {
+                disconnect.run();
+            }
+        });
     }
 
     /// Refuses a client instead of failing its requests, because a refused client tries again.
@@ -95,7 +109,7 @@ public final class ClientServer implements Exports {
 
     @Override
     public Attachment attach(Export export, Runnable disconnect) {
-        connections.add(disconnect);
+        connections.put(disconnect, export);
         // The refusal may have begun, and the connections may have been closed, since the name was resolved.
         if (refusal.get().isPresent()) {
             disconnect.run();

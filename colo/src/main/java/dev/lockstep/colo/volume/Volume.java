@@ -95,6 +95,10 @@ public final class Volume implements AutoCloseable {
     private volatile String host;
     private volatile Runnable waitListener = () -> {};
     private volatile boolean closed;
+    private volatile boolean supervised;
+
+    /// Whether acknowledged writes were lost while the volume was supervised.
+    private volatile boolean lostWrites;
 
     /// @param host the member name of this host; empty if it has none
     /// @param timeoutNanos how long a request waits for a route
@@ -121,6 +125,21 @@ public final class Volume implements AutoCloseable {
     /// Sets the member name of this host, which a pair has only after it has gained a membership record.
     public void setHost(String name) {
         host = name;
+    }
+
+    /// Sets whether a supervisor runs the clients' guest, and restarts it after a loss of writes. If so, requests
+    /// wait for a route without a time limit, and after a loss they fail on new connections too, which QEMU opens
+    /// by itself. Setting it to false forgets a loss.
+    public void setSupervised(boolean next) {
+        supervised = next;
+        if (!next) {
+            lostWrites = false;
+        }
+    }
+
+    /// Whether acknowledged writes were lost since the volume has been supervised.
+    public boolean hasLostWrites() {
+        return lostWrites && supervised;
     }
 
     /// Waits until requests have a route, and returns whether they do.
@@ -283,6 +302,7 @@ public final class Volume implements AutoCloseable {
     private void disconnectClients(String reason) {
         if (!clients.isEmpty()) {
             LOG.warn("disconnecting the clients of the volume: {}", reason);
+            lostWrites = supervised;
             server.disconnectAll();
             clients.forEach(VolumeClient::close);
             routeChanged.signal();
@@ -372,8 +392,9 @@ public final class Volume implements AutoCloseable {
         }
     }
 
-    private static void reportLoss(VolumeClient client, boolean present) {
+    private void reportLoss(VolumeClient client, boolean present) {
         if (!present) {
+            lostWrites = supervised;
             LOG.warn("{}: all requests on earlier connections fail: {}", client.description(), WRITES_LOST);
         }
     }
@@ -414,7 +435,7 @@ public final class Volume implements AutoCloseable {
             if (closed || client.isClosed()) {
                 throw new BlockException(Kind.GONE, "%s: the client was disconnected".formatted(client.description()));
             }
-            long left = timeoutNanos.getAsLong() - (System.nanoTime() - beginNanos);
+            long left = supervised ? Long.MAX_VALUE : timeoutNanos.getAsLong() - (System.nanoTime() - beginNanos);
             if (left <= 0) {
                 throw new BlockException(
                         Kind.TIMEOUT,

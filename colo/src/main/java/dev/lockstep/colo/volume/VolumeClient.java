@@ -65,9 +65,13 @@ final class VolumeClient implements BlockDevice {
     /// Fails if unflushed writes of this host were lost while this connection was open. The connection is not
     /// closed, because a client that reconnects automatically would not notice the loss.
     void requireNoLoss() throws BlockException {
-        if (unflushed.areLostSince(firstRoute)) {
+        if (hasLostWrites()) {
             throw new BlockException(Kind.IO, "%s: %s".formatted(description(), Volume.WRITES_LOST));
         }
+    }
+
+    private boolean hasLostWrites() {
+        return unflushed.areLostSince(firstRoute) || volume.hasLostWrites();
     }
 
     /// Joins a group if this connection was open while that owned the volume, so that a connection which has not
@@ -159,9 +163,7 @@ final class VolumeClient implements BlockDevice {
     /// Returns the binding on which a request may be tried without blocking, or null. The first request blocks.
     private Volume.@Nullable Binding inlineBinding() {
         Volume.Binding local = volume.localBinding();
-        return closed || !usedDisk || unflushed.needsVerification() || unflushed.areLostSince(firstRoute)
-                ? null
-                : local;
+        return closed || !usedDisk || unflushed.needsVerification() || hasLostWrites() ? null : local;
     }
 
     @Override

@@ -3,7 +3,7 @@ import {badge, bytes, card, count, duration, html, notice, progress} from './ui.
 
 const TONES = {
   ok: ['online', 'healthy', 'in-sync', 'running'],
-  busy: ['creating', 'rebuilding', 'syncing', 'fencing', 'starting', 'stopping', 'migrating'],
+  busy: ['paused', 'resuming', 'creating', 'rebuilding', 'syncing', 'fencing', 'starting', 'stopping', 'migrating'],
   bad: ['offline', 'unavailable', 'failed', 'lost'],
   idle: ['stopped'],
 };

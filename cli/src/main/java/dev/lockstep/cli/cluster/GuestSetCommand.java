@@ -1,0 +1,85 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.GuestPolicy;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep guest set`.
+@Command(
+        name = "set",
+        description = {
+            "Set when a guest starts, and which guests run on other hosts.",
+            "",
+            "Options that are not given keep their values."
+        },
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep guest set db --start-order 1 --start-delay 30",
+            "  lockstep guest set dns1 --apart-from dns2"
+        })
+final class GuestSetCommand extends ClientCommand {
+    @Parameters(index = "0", paramLabel = "DOMAIN", description = "The name of the libvirt domain.")
+    private String name = "";
+
+    @Option(
+            names = "--start-order",
+            paramLabel = "N",
+            description = "Guests start in ascending order from 1, and `cluster shutdown` stops them in reverse. A new"
+                    + " guest has 0, and starts after all that have a number.")
+    private @Nullable Integer startOrder;
+
+    @Option(
+            names = "--start-delay",
+            paramLabel = "SECONDS",
+            description = "How long the guest runs before later guests start. A new guest has 0.")
+    private @Nullable Integer startDelay;
+
+    @Option(
+            names = "--apart-from",
+            paramLabel = "GUEST,...",
+            description = "All guests that should not share a host with this one; '' for none. The rule applies in both"
+                    + " directions. If two of them share a host, one is migrated.")
+    private @Nullable String apartFrom;
+
+    @Override
+    void run(ClusterClient client) throws IOException, InterruptedException {
+        ObjectNode changes = Json.object();
+        if (startOrder != null) {
+            changes.put("start-order", startOrder);
+        }
+        if (startDelay != null) {
+            changes.put("start-delay", startDelay);
+        }
+        if (apartFrom != null) {
+            ArrayNode names = changes.putArray("apart-from");
+            Stream.of(apartFrom.split(","))
+                    .map(String::strip)
+                    .filter(it -> !it.isEmpty())
+                    .forEach(names::add);
+        }
+        if (changes.isEmpty()) {
+            throw new UsageError("pass --start-order, --start-delay or --apart-from");
+        }
+        JsonNode status = client.execute("guest-set", changes.put("name", name));
+        status.path("notes").forEach(note -> printProgress(name + ": " + note.asText()));
+        print(status, name + ": " + describe(RecordJson.read(status.path("policy"), GuestPolicy.class)));
+    }
+
+    static String describe(GuestPolicy policy) {
+        return (policy.startOrder() == 0 ? "no start order" : "start order " + policy.startOrder())
+                + (policy.startDelaySeconds() == 0 ? "" : ", start delay %d s".formatted(policy.startDelaySeconds()))
+                + (policy.apartFrom().isEmpty() ? "" : ", apart from " + String.join(", ", policy.apartFrom()));
+    }
+}

@@ -1,0 +1,29 @@
+package dev.lockstep.cluster.catalog;
+
+import java.io.IOException;
+import java.util.Optional;
+import java.util.Set;
+
+/// The request of `cluster shutdown`. While the catalog has it, guests shut down and do not start.
+///
+/// @param hosts the hosts whose service has not restarted since. The record is deleted once one has restarted, and
+///     none of these is online
+/// @param force whether the guests are powered off
+/// @hidden
+public record ShutdownRecord(Set<String> hosts, boolean force) {
+    public static final String KEY = "shutdown";
+
+    public ShutdownRecord {
+        hosts = Set.copyOf(hosts);
+    }
+
+    /// Returns the catalog's record. An invalid value counts as absent.
+    public static Optional<ShutdownRecord> of(Catalog catalog) {
+        Optional<String> text = catalog.get(KEY);
+        try {
+            return text.isEmpty() ? Optional.empty() : Optional.of(RecordJson.parse(text.get(), ShutdownRecord.class));
+        } catch (IOException _) {
+            return Optional.empty();
+        }
+    }
+}

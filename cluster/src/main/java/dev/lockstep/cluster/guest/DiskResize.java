@@ -1,0 +1,102 @@
+package dev.lockstep.cluster.guest;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+
+/// Makes a running guest see that a volume has grown.
+///
+/// NBD cannot announce a size, and QEMU grows a disk only up to the size that it was given when it connected. The
+/// guest's host therefore closes that connection, and QEMU opens another. A vhost-user-blk disk needs nothing.
+final class DiskResize {
+    private static final String ON_HOST = "x-host-guest-resize";
+    private static final Duration TIMEOUT = Duration.ofMinutes(2);
+
+    private record Resize(
+            @Argument("The volume's name.") String volume,
+
+            @Argument("The size that the volume has, in bytes.")
+            long size) {}
+
+    private final GuestHost host;
+    private final GuestCatalog catalog;
+
+    DiskResize(GuestHost host, GuestCatalog catalog) {
+        this.host = host;
+        this.catalog = catalog;
+    }
+
+    List<Command<?>> commands() {
+        return List.of(
+                new Command<>(
+                        "guest-resize",
+                        "Notifies the guest that uses a volume of the volume's size, and returns a `message`.",
+                        Resize.class,
+                        this::resize),
+                Command.action(ON_HOST, "Runs `guest-resize` on the guest's host.", Resize.class, this::resizeHere));
+    }
+
+    private Guest user(ClusterView view, String volume) throws IOException {
+        String name = view.catalog().guestOf(volume).orElseThrow(() -> new IOException("no guest uses the volume"));
+        return catalog.require(view, name).guest();
+    }
+
+    private JsonNode resize(Resize request) throws IOException, InterruptedException {
+        ClusterView view = catalog.current();
+        Guest guest = user(view, request.volume());
+        if (!guest.hasInstance()) {
+            return message("the guest %s sees the new size when it starts".formatted(guest.name()));
+        }
+        try {
+            if (!Feature.GUEST_CONTROL.isOn(view, guest.host())) {
+                throw new IOException("its host %s runs an earlier release; upgrade it".formatted(guest.host()));
+            }
+            JsonNode _ = host.monitors().execute(guest.host(), ON_HOST, RecordJson.tree(request), TIMEOUT);
+        } catch (IOException e) {
+            throw new QmpException(("the volume %s has grown, but the guest %s still has the old size: %s. Then repeat"
+                            + " this command, or stop and start the guest")
+                    .formatted(request.volume(), guest.name(), e.getMessage()));
+        }
+        return message("the guest %s sees the new size; grow the partition and the file system inside it"
+                .formatted(guest.name()));
+    }
+
+    private static JsonNode message(String text) {
+        return Json.object().put("message", text);
+    }
+
+    private void resizeHere(Resize request) throws IOException, InterruptedException {
+        String volume = request.volume();
+        Guest guest = user(catalog.current(), volume);
+        if (guest.phase() != Guest.Phase.RUNNING || !guest.host().equals(host.name())) {
+            throw new IOException("it is migrating or restarting; wait until it runs");
+        }
+        if (!host.volumes().serves(volume, request.size())) {
+            throw new IOException(
+                    "%s does not serve that size yet; see `lockstep volume status`".formatted(host.name()));
+        }
+        String disk = LibvirtHelper.SYSTEM.nbdDisk(guest.definition(), volume);
+        if (disk.isEmpty()) {
+            return;
+        }
+        if (disk.matches("(?s).*<reconnect delay=.[1-9].*")) {
+            host.volumes().disconnectOutdated(volume);
+            LibvirtHelper.SYSTEM.resize(guest.definition(), volume, request.size());
+            return;
+        }
+        try {
+            LibvirtHelper.SYSTEM.resize(guest.definition(), volume, request.size());
+        } catch (IOException e) {
+            throw new IOException(
+                    "its disk has no <reconnect>, so run `lockstep guest migrate %s`".formatted(guest.name()), e);
+        }
+    }
+}

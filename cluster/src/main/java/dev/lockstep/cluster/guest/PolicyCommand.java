@@ -1,0 +1,106 @@
+package dev.lockstep.cluster.guest;
+
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The command `guest-set`, which changes a [GuestPolicy].
+final class PolicyCommand {
+    private static final int ORDER_MAX = 9999;
+    private static final int DELAY_MAX = 3600;
+
+    /// Keeps the old and the new rivals within one transaction.
+    private static final int RIVALS_MAX = 32;
+
+    record Change(
+            @Argument(GuestCommands.NAME) String name,
+
+            @Argument("Its position in the start order, from 1; 0 to start after all guests that have one.") @Nullable
+            Long startOrder,
+
+            @Argument("How many seconds it runs before later guests start.") @Nullable
+            Long startDelay,
+
+            @Argument("All guests that should run on other hosts than this one.") @Nullable
+            List<String> apartFrom) {}
+
+    private PolicyCommand() {}
+
+    static Command<Change> create(GuestCatalog catalog) {
+        return new Command<>("guest-set", "Changes the given parts of a guest's policy.", Change.class, change -> {
+            try {
+                ClusterView after = catalog.store().update(view -> edit(catalog.roster(view), change));
+                return RecordJson.tree(catalog.roster(after)
+                        .status(catalog.require(after, change.name()).guest()));
+            } catch (IOException e) {
+                throw new QmpException(
+                        "cannot change the guest %s: %s".formatted(Names.quote(change.name()), e.getMessage()));
+            }
+        });
+    }
+
+    static CatalogEdit edit(GuestRoster roster, Change change) throws IOException {
+        Optional<String> obstacle = Feature.GUEST_CONTROL.obstacle(roster.view());
+        if (obstacle.isPresent()) {
+            throw new IOException(obstacle.get());
+        }
+        String name = change.name();
+        GuestPolicy before = roster.policy(name);
+        GuestPolicy next = new GuestPolicy(
+                bounded("--start-order", change.startOrder(), ORDER_MAX, before.startOrder()),
+                bounded("--start-delay", change.startDelay(), DELAY_MAX, before.startDelaySeconds()),
+                Objects.requireNonNullElse(change.apartFrom(), before.apartFrom()));
+        for (String guest :
+                Stream.concat(Stream.of(name), next.apartFrom().stream()).toList()) {
+            if (!roster.contains(guest)) {
+                throw new IOException("there is no guest %s; see `lockstep guest list`".formatted(Names.quote(guest)));
+            }
+        }
+        if (next.apartFrom().contains(name)) {
+            throw new IOException("--apart-from names the guest itself");
+        }
+        if (next.startOrder() == 0) {
+            if (change.startDelay() != null && change.startDelay() > 0) {
+                throw new IOException("no guest starts after it, so --start-delay needs --start-order");
+            }
+            next = new GuestPolicy(0, 0, next.apartFrom());
+        }
+        CatalogEdit edit = new CatalogEdit();
+        put(edit, name, next);
+        for (String other : Stream.concat(before.apartFrom().stream(), next.apartFrom().stream())
+                .toList()) {
+            GuestPolicy policy = roster.policy(other);
+            Set<String> rivals = new HashSet<>(policy.apartFrom());
+            boolean _ = next.apartFrom().contains(other) ? rivals.add(name) : rivals.remove(name);
+            put(edit, other, new GuestPolicy(policy.startOrder(), policy.startDelaySeconds(), List.copyOf(rivals)));
+        }
+        return edit;
+    }
+
+    private static void put(CatalogEdit edit, String name, GuestPolicy policy) throws IOException {
+        if (policy.apartFrom().size() > RIVALS_MAX) {
+            throw new IOException("%s can be kept apart from at most %d guests".formatted(name, RIVALS_MAX));
+        }
+        edit.put(GuestPolicy.PREFIX + name, policy);
+    }
+
+    private static int bounded(String option, @Nullable Long value, int max, int otherwise) throws IOException {
+        if (value != null && (value < 0 || value > max)) {
+            throw new IOException("%s must be 0 to %d".formatted(option, max));
+        }
+        return value == null ? otherwise : value.intValue();
+    }
+}

@@ -1,0 +1,197 @@
+package dev.lockstep.cluster.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.ShutdownRecord;
+import dev.lockstep.cluster.loop.Loop;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.function.Predicate;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The host's part of `cluster shutdown`: it stores and ends the [ShutdownRecord], and stops the services.
+/// Thread-safe.
+final class ClusterShutdown implements AutoCloseable {
+    private static final String STOP = "x-host-stop";
+    private static final Duration STOP_TIMEOUT = Duration.ofMinutes(2);
+
+    /// Lets the reply to the last command leave the process.
+    private static final Duration EXIT_DELAY = Duration.ofMillis(300);
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private record Begin(
+            @Argument(value = "Whether to power the guests off without a shutdown.", otherwise = "false")
+            boolean force) {}
+
+    private final LocalHost host;
+    private final NodeHost nodes;
+    private final Peers peers;
+    private final VolumeWorkers workers;
+    private final Loop loop = new Loop("shutdown", this::endEarlierShutdown);
+    private final CountDownLatch exit = new CountDownLatch(1);
+    private volatile boolean exiting;
+
+    /// Whether the catalog's record, if any, was stored before this service started. Used only by the loop.
+    private boolean isEarlier = true;
+
+    ClusterShutdown(LocalHost host, NodeHost nodes, Peers peers, VolumeWorkers workers) {
+        this.host = host;
+        this.nodes = nodes;
+        this.peers = peers;
+        this.workers = workers;
+    }
+
+    void start() {
+        host.store().onChange(loop::wake);
+        loop.start();
+    }
+
+    /// Returns what the status reports during a shutdown.
+    static Optional<String> note(ClusterView view) {
+        return ShutdownRecord.of(view.catalog())
+                .map(_ -> "the cluster is shutting down, so no guest starts; run `lockstep cluster shutdown` to"
+                        + " complete that, or add --cancel");
+    }
+
+    List<Command<?>> commands() {
+        return List.of(
+                Command.action(
+                        "cluster-shutdown",
+                        "Requests that all guests shut down, and stay off until the services have restarted.",
+                        Begin.class,
+                        this::begin),
+                Command.query("cluster-cancel-shutdown", "Withdraws `cluster-shutdown`.", _ -> {
+                    ClusterView _ = host.store().update(_ -> new CatalogEdit().delete(ShutdownRecord.KEY));
+                    return Json.object();
+                }),
+                Command.query(
+                        "cluster-stop",
+                        "Stops the volumes and the services of all hosts, after `cluster-shutdown`. Returns, by host,"
+                                + " `stopped`, `offline` or an error.",
+                        _ -> stopAll()),
+                Command.query(STOP, "Stops this host's volumes, and ends its service.", _ -> {
+                    try {
+                        stopVolumes();
+                    } finally {
+                        exit.countDown();
+                    }
+                    return Json.object();
+                }));
+    }
+
+    private void begin(Begin request) throws IOException, InterruptedException {
+        try {
+            ClusterView _ = host.store().update(view -> {
+                Set<String> online = view.online().keySet();
+                Optional<String> obstacle = Feature.GUEST_CONTROL.obstacle(view, online);
+                if (obstacle.isPresent()) {
+                    throw new IOException(obstacle.get());
+                }
+                return new CatalogEdit().put(ShutdownRecord.KEY, new ShutdownRecord(online, request.force()));
+            });
+        } catch (IOException e) {
+            throw new IOException("cannot shut down the cluster: " + e.getMessage(), e);
+        }
+    }
+
+    /// Takes this host out of a record from before its start, and deletes that record when the other hosts have
+    /// restarted or are off. A single host that restarts during a shutdown therefore starts no guest.
+    private Duration endEarlierShutdown() throws IOException, InterruptedException {
+        ClusterView view = host.store().view();
+        if (view.isCurrent() && host.isMember(view)) {
+            if (!afterRestart(view).changes().isEmpty()) {
+                ClusterView _ = host.store().update(this::afterRestart);
+            }
+            isEarlier = false;
+        }
+        return Loop.UNTIL_WOKEN;
+    }
+
+    private CatalogEdit afterRestart(ClusterView view) {
+        CatalogEdit edit = new CatalogEdit();
+        ShutdownRecord.of(view.catalog()).ifPresent(record -> {
+            Set<String> pending = new HashSet<>(record.hosts());
+            boolean restarted = isEarlier && pending.remove(host.name());
+            if (!pending.contains(host.name()) && pending.stream().noneMatch(view.online()::containsKey)) {
+                edit.delete(ShutdownRecord.KEY);
+            } else if (restarted) {
+                edit.put(ShutdownRecord.KEY, new ShutdownRecord(pending, record.force()));
+            }
+        });
+        return edit;
+    }
+
+    private JsonNode stopAll() throws IOException, InterruptedException {
+        ClusterView view = host.store().refresh();
+        if (ShutdownRecord.of(view.catalog()).isEmpty()) {
+            throw new IOException("cannot stop the cluster: the shutdown was cancelled");
+        }
+        Map<String, String> results = new ConcurrentHashMap<>();
+        try (ExecutorService calls = Executors.newVirtualThreadPerTaskExecutor()) {
+            for (HostRecord each : view.catalog().presentHosts()) {
+                calls.execute(() -> results.put(each.name(), stop(each.name(), view.online()::containsKey)));
+            }
+        }
+        exit.countDown();
+        return Json.of(new TreeMap<>(results));
+    }
+
+    private String stop(String name, Predicate<String> wasOnline) {
+        try {
+            if (name.equals(host.name())) {
+                stopVolumes();
+            } else if (wasOnline.test(name)) {
+                JsonNode _ = peers.execute(name, STOP, Json.object(), STOP_TIMEOUT);
+                // The lease ends last, so a start of that service will now find it stopping.
+                boolean _ =
+                        host.store().await(view -> !view.online().containsKey(name), LocalHost.REGISTRATION_TIMEOUT);
+            } else {
+                return "offline";
+            }
+            return "stopped";
+        } catch (IOException | InterruptedException e) {
+            return String.valueOf(e.getMessage());
+        }
+    }
+
+    private void stopVolumes() throws IOException {
+        LOG.info("stopping for `cluster shutdown`");
+        exiting = true;
+        loop.stop();
+        workers.close();
+        nodes.detachAll();
+    }
+
+    boolean isExiting() {
+        return exiting;
+    }
+
+    void awaitExit() throws InterruptedException {
+        exit.await();
+        Thread.sleep(EXIT_DELAY);
+    }
+
+    @Override
+    public void close() {
+        loop.stop();
+    }
+}

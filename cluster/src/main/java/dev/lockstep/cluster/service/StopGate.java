@@ -1,0 +1,131 @@
+package dev.lockstep.cluster.service;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.colo.node.NodeHost;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Supplier;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Delays the stop of this host while a guest on another host cannot write without it. systemd stops etcd after
+/// the service, so that waits too. Thread-safe.
+///
+/// A host announces that it is leaving before it asks the others, and withdraws if it is needed. Of two hosts that
+/// stop at once, at least one therefore sees the other's announcement. This needs no etcd, and stores nothing.
+final class StopGate {
+    private static final String COMMAND = "x-host-stop-state";
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    /// The pause is random, so that two hosts do not keep withdrawing for each other.
+    private static final int PAUSE_MIN_MILLIS = 300;
+
+    private static final int PAUSE_MAX_MILLIS = 1200;
+
+    private enum Stage {
+        SERVING,
+        WAITING,
+        LEAVING
+    }
+
+    /// @param used the volumes that have clients on the host; none once it is stopping
+    private record State(Stage stage, Set<String> used) {}
+
+    private final LocalHost host;
+    private final NodeHost nodes;
+    private final Peers peers;
+    private volatile Stage stage = Stage.SERVING;
+
+    StopGate(LocalHost host, NodeHost nodes, Peers peers) {
+        this.host = host;
+        this.nodes = nodes;
+        this.peers = peers;
+    }
+
+    Command<?> command() {
+        return Command.query(COMMAND, "Returns whether this host is stopping, and which volumes it uses.", _ -> {
+            Stage now = stage;
+            Set<String> used = nodes.volumes().stream()
+                    .filter(volume -> now == Stage.SERVING && nodes.clients(volume) > 0)
+                    .collect(Collectors.toSet());
+            return RecordJson.tree(new State(now, used));
+        });
+    }
+
+    /// Returns when no guest needs this host, or when the time has expired.
+    void await(Duration limit, Supplier<List<GuestStatus>> guests) throws InterruptedException {
+        long deadline = System.nanoTime() + limit.toNanos();
+        String logged = "";
+        while (true) {
+            stage = Stage.LEAVING;
+            Optional<String> guest = findDependent(guests.get());
+            if (guest.isEmpty()) {
+                return;
+            }
+            if (System.nanoTime() - deadline >= 0) {
+                LOG.warn(
+                        "stopping after {} s, although the guest {} cannot write without this host",
+                        limit.toSeconds(),
+                        guest.get());
+                return;
+            }
+            stage = Stage.WAITING;
+            if (!guest.get().equals(logged)) {
+                logged = guest.get();
+                LOG.info(
+                        "the stop waits up to {} s for the guest {}, which cannot write without this host",
+                        limit.toSeconds(),
+                        logged);
+            }
+            Thread.sleep(ThreadLocalRandom.current().nextInt(PAUSE_MIN_MILLIS, PAUSE_MAX_MILLIS));
+        }
+    }
+
+    /// Returns a guest that runs on another host and needs this one.
+    private Optional<String> findDependent(List<GuestStatus> guests) {
+        ClusterView view = host.store().view();
+        List<HostRecord> others = view.catalog().presentHosts().stream()
+                .filter(it -> !it.name().equals(host.name()) && view.online().containsKey(it.name()))
+                .toList();
+        List<GuestStatus> elsewhere = guests.stream()
+                .filter(guest -> others.stream().anyMatch(it -> guest.isActiveOn(it.name())))
+                .toList();
+        if (elsewhere.isEmpty()) {
+            return Optional.empty();
+        }
+        Map<String, State> states = peers.gather(others, COMMAND, Json.object(), State.class);
+        Set<String> staying = new HashSet<>();
+        Set<String> used = new HashSet<>();
+        for (HostRecord other : others) {
+            State state = states.get(other.name());
+            if (state == null ? !Feature.GUEST_CONTROL.isOn(view, other.name()) : state.stage() != Stage.LEAVING) {
+                staying.add(other.name());
+                used.addAll(state == null ? Set.of() : state.used());
+            }
+        }
+        List<List<String>> etcdHosts =
+                EtcdMembers.hostsOfMembers(view, host.config().etcd());
+        return elsewhere.stream()
+                .filter(guest -> guest.volumes().stream()
+                        .filter(used::contains)
+                        .flatMap(name ->
+                                Stream.ofNullable(view.catalog().volumes().get(name)))
+                        .flatMap(volume -> view.membership(volume).stream())
+                        .anyMatch(volume -> StopRules.isNeeded(host.name(), staying, volume, etcdHosts)))
+                .map(GuestStatus::name)
+                .findFirst();
+    }
+}
