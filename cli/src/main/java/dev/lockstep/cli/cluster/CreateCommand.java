@@ -6,15 +6,11 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.open.Inherited;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.image.Drivers;
-import dev.lockstep.image.ImageSpec;
 import dev.lockstep.image.OpenImage;
-import dev.lockstep.image.UserObjects;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -95,10 +91,7 @@ final class CreateCommand extends VolumeCommand.Named {
 
     private OpenImage open(String image) throws IOException {
         try {
-            return OpenImage.open(
-                    new ImageSpec(image, format, false),
-                    Inherited.NOTHING.withReadOnly(true),
-                    Drivers.forCopies(UserObjects.NONE));
+            return ImportSource.open(image, format);
         } catch (IllegalArgumentException e) {
             throw new UsageError("--from: " + e.getMessage());
         }
@@ -118,7 +111,15 @@ final class CreateCommand extends VolumeCommand.Named {
             }
         } catch (BlockException e) {
             throw new IOException(
-                    "cannot copy %s to %s: %s; the volume is deleted".formatted(from, name, e.getMessage()), e);
+                    "cannot copy %s to %s: %s; the volume is deleted%s"
+                            .formatted(
+                                    from,
+                                    name,
+                                    e.getMessage(),
+                                    e.kind() == BlockException.Kind.CORRUPT
+                                            ? ". The image is cut off or damaged; " + ImportSource.COPY_AGAIN
+                                            : ""),
+                    e);
         }
     }
 

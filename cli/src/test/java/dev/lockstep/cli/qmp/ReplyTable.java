@@ -157,7 +157,7 @@ final class ReplyTable {
     private static String source(Class<?> type) {
         String file = "src/main/java/" + type.getName().replace('.', '/') + ".java";
         try {
-            return Files.readString(Stream.of("colo", "repagent", "cluster")
+            return Files.readString(Stream.of("block-core", "colo", "repagent", "cluster")
                     .map(module -> Path.of("..", module, file))
                     .filter(Files::exists)
                     .findFirst()

@@ -1,0 +1,158 @@
+package dev.lockstep.cli.cluster;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Located;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.UserObjects;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.ByteOrder;
+import java.util.HexFormat;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// Opens the image of `volume create --from`, and rejects a file that would copy without an error but is not the
+/// disk: an archive, or an image whose end is missing.
+final class ImportSource {
+    /// The remedy for an image that is incomplete or damaged.
+    static final String COPY_AGAIN = "download or copy it again, and compare its checksum";
+
+    /// @param magic in hexadecimal, at `offset` bytes
+    private record Archive(String kind, int offset, String magic, String unpack) {}
+
+    private static final List<Archive> ARCHIVES = List.of(
+            new Archive("an xz", 0, "fd377a585a00", "unxz"),
+            new Archive("a gzip", 0, "1f8b08", "gunzip"),
+            new Archive("a zstd", 0, "28b52ffd", "unzstd"),
+            // pzstd begins with a skippable frame.
+            new Archive("a zstd", 0, "502a4d18", "unzstd"),
+            new Archive("a bzip2", 4, "314159265359", "bunzip2"),
+            new Archive("an lz4", 0, "04224d18", "unlz4"),
+            new Archive("an lzip", 0, "4c5a495001", "lzip -d"),
+            new Archive("an lzop", 0, "894c5a4f000d0a1a0a", "lzop -d"),
+            new Archive("an lzma", 0, "5d00008000", "unlzma"),
+            new Archive("a zip", 0, "504b0304", "unzip"),
+            new Archive("a 7z", 0, "377abcaf271c", "7z x"),
+            new Archive("a rar", 0, "526172211a07", "unrar x"),
+            new Archive("a tar or OVA", 257, "7573746172", "tar -xf"));
+
+    private static final int MBR_TABLE = 446;
+    private static final int MBR_ENTRY_BYTES = 16;
+    private static final int MBR_SIGNATURE = 510;
+    private static final byte MBR_TYPE_GPT = (byte) 0xee;
+    private static final int GPT_BACKUP_SECTOR = SECTOR_BYTES + 32;
+
+    private ImportSource() {}
+
+    /// Opens an image read-only.
+    ///
+    /// @param format null to detect it; `raw` accepts any content
+    /// @throws IllegalArgumentException if the name or the format is invalid
+    static OpenImage open(String name, @Nullable String format) throws IOException {
+        try {
+            OpenImage image = OpenImage.open(
+                    new ImageSpec(name, format, false),
+                    Inherited.NOTHING.withReadOnly(true),
+                    Drivers.forCopies(UserObjects.NONE));
+            try {
+                if (image.isGuessedRaw()) {
+                    checkRaw(name, image.image().device());
+                } else if (!image.image().driver().equals("raw")) {
+                    checkChain(image);
+                }
+                return image;
+            } catch (IOException | RuntimeException e) {
+                image.close();
+                throw e;
+            }
+        } catch (BlockException e) {
+            throw e.kind() == BlockException.Kind.CORRUPT
+                    ? new IOException(
+                            "cannot import %s: it is cut off or damaged (%s); %s"
+                                    .formatted(name, e.getMessage(), COPY_AGAIN),
+                            e)
+                    : e;
+        }
+    }
+
+    private static void checkRaw(String name, BlockDevice disk) throws IOException {
+        ByteBuffer head = ByteBuffer.allocate(2 * SECTOR_BYTES).order(ByteOrder.LITTLE_ENDIAN);
+        disk.read(0, head.slice(0, (int) Math.min(head.capacity(), disk.size())));
+        String override = "If it is a raw disk as it is, pass --format raw";
+        for (Archive archive : ARCHIVES) {
+            if (has(head, archive.offset(), archive.magic())) {
+                throw new IOException("cannot import %s: it is %s file, not a disk image; unpack it with `%s` first. %s"
+                        .formatted(name, archive.kind(), archive.unpack(), override));
+            }
+        }
+        long sectors = partitionedSectors(head);
+        if (sectors > disk.size() / SECTOR_BYTES) {
+            throw new IOException(
+                    "cannot import %s: it is cut off (it has %d bytes, but its partition table needs %d sectors); %s. %s"
+                            .formatted(name, disk.size(), sectors, COPY_AGAIN, override));
+        }
+    }
+
+    private static boolean has(ByteBuffer head, int offset, String hex) {
+        byte[] magic = HexFormat.of().parseHex(hex);
+        return head.slice(offset, magic.length).equals(ByteBuffer.wrap(magic));
+    }
+
+    /// Returns how many sectors a GPT or MBR partition table covers; 0 if there is none.
+    private static long partitionedSectors(ByteBuffer head) {
+        if (has(head, SECTOR_BYTES, "4546492050415254")) {
+            return head.getLong(GPT_BACKUP_SECTOR) + 1;
+        }
+        long end = 0;
+        for (int entry = MBR_TABLE; entry < MBR_SIGNATURE; entry += MBR_ENTRY_BYTES) {
+            // A boot sector without a table has code or text here.
+            if ((head.get(entry) & 0x7f) != 0) {
+                return 0;
+            }
+            byte type = head.get(entry + 4);
+            if (type != 0 && type != MBR_TYPE_GPT) {
+                end = Math.max(
+                        end,
+                        Integer.toUnsignedLong(head.getInt(entry + 8))
+                                + Integer.toUnsignedLong(head.getInt(entry + 12)));
+            }
+        }
+        return has(head, MBR_SIGNATURE, "55aa") ? end : 0;
+    }
+
+    /// Checks that the files of an image and of its backing images contain all that their tables refer to. The
+    /// drivers read zeroes where a file ends within its last cluster.
+    private static void checkChain(OpenImage image) throws BlockException {
+        for (Node layer = image.image(); layer != null; ) {
+            if (layer.bare() instanceof Located located) {
+                checkLayer(layer, located);
+            }
+            Gate backing = layer.children().get("backing");
+            layer = backing == null ? null : image.graph().target(backing);
+        }
+    }
+
+    private static void checkLayer(Node layer, Located located) throws BlockException {
+        long size = layer.bare().size();
+        for (long offset = 0; offset < size; ) {
+            Located.Place place = located.locate(offset, size - offset);
+            BlockDevice file =
+                    place.device() != null ? place.device() : layer.children().get(place.child());
+            if (file != null && place.position() >= 0 && place.position() + place.length() > file.size()) {
+                throw new BlockException(
+                        BlockException.Kind.CORRUPT,
+                        "%s has %d bytes, but its data extends to %d"
+                                .formatted(file.description(), file.size(), place.position() + place.length()));
+            }
+            offset += place.length();
+        }
+    }
+}
