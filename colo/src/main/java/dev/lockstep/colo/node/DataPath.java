@@ -144,6 +144,11 @@ final class DataPath implements AutoCloseable {
         }
     }
 
+    /// Flushes the local disk. A failure is also reported to the state machine.
+    void flushDisk() throws BlockException {
+        disk.flush();
+    }
+
     void carryOut(Action action, Actor actor, Function<String, Peer> peers) {
         PrimaryExecutor current = primary;
         if (current != null && current.carryOut(action)) {

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.node;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
@@ -48,7 +47,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     private final PairNodes nodes;
     private final StateFile stateFile;
     private final SecondaryExecutor.Host host;
-    private final BlockDevice image;
+
     private final DiskDamage damage;
     private final NodeJournal journal;
     private final WatchedDisk watch;
@@ -94,9 +93,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.nodes = nodes;
         this.stateFile = stateFile;
         resyncRate = options.resyncRate;
-        image = options.imageLayer.over(nodes.disk());
+        journal = resources.add(new NodeJournal(options, hosting != null, options.imageLayer.over(nodes.disk())));
         damage = new DiskDamage(options.disks, nodes, stateFile, this::post);
-        journal = new NodeJournal();
+
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, damage, this::flushPeer);
         if (hosting != null) {
             watch.shareEventLoops();
@@ -108,12 +107,16 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         exports = new NodeExports(options, hosting, monitor, nodes, this::actor);
         resources.add(exports::closeTarget);
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
-        path = new DataPath(options, image, host, watch, this::resyncRate);
+        path = new DataPath(options, journal.disk(), host, watch, this::resyncRate);
         resources.add(this);
         Step first = firstStep();
+        if (stateFile.record().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
+            journal.clear();
+        }
         fence = PeerProbe.fence(options, this::silentPrimary);
         reporter = resources.add(new NodeReporter(options, monitor, first.node(), fence));
         actor = new Actor(options.name, first, this, options.arbiter, this);
+        journal.reportTo(actor::post);
         serve(first.node());
     }
 
@@ -267,13 +270,20 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         switch (action) {
             case Action.Send(long call, String member, Message.Request request) -> peer.send(call, member, request);
             case Action.Demote(long ticket) -> demote(ticket);
-            case Action.OnJournal it ->
-                post(new Event.Failed(it.ticket(), Event.FailureSource.LOCAL, "this node has no journal"));
+            case Action.TakeSnapshot it -> journal.take(it, path::flushDisk);
+            case Action.DeleteBoundary it -> journal.delete(it);
+            case Action.CopySnapshots it -> journal.copy(it, requirePeer(it.holder()));
+            case Action.Revert it -> journal.revert(it, exports::awaitUnused);
             case Action.Grow grow -> grow(grow);
             case Action.TestDisk(long ticket)
             when damage.pending().isPresent() -> {
                 String reason = damage.pending().orElseThrow();
-                actor.beginBetweenStores(ticket, () -> path.restoreDisk(damage, reason));
+                actor.beginBetweenStores(ticket, () -> {
+                    if (path.primary() == null) {
+                        journal.clear();
+                    }
+                    path.restoreDisk(damage, reason);
+                });
             }
             case Action.DisconnectClients(String reason) -> exports.disconnectClients(reason);
             case Action.Changed changed -> reporter.stateChanged(actor.node(), changed);
@@ -349,6 +359,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             try {
                 SecondaryExecutor.discardBuffers(options.buffers.place());
                 damage.beforeGrowing();
+                if (stateFile.isDamaged()) {
+                    journal.clear();
+                }
                 nodes.grow(grow.disk(), grow.bytes());
                 stateFile.recordSizes();
             } finally {
@@ -366,7 +379,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Builds a new path. A node that cannot do so enters the state `failed`.
     private void replacePath(ReplicaState node) throws IOException {
         try {
-            path = new DataPath(options, image, host, watch, this::resyncRate);
+            path = new DataPath(options, journal.disk(), host, watch, this::resyncRate);
             serve(node);
         } catch (IOException e) {
             post(new Event.Failed(0, Event.FailureSource.STATE_FILE, String.valueOf(e.getMessage())));

@@ -2,22 +2,214 @@ package dev.lockstep.colo.node;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.journal.Snapshot;
+import dev.lockstep.block.journal.SnapshotDevice;
+import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Action;
+import dev.lockstep.colo.machine.Boundary;
+import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Nonce;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
-/// The undo journal of a node's disk.
-@SuppressWarnings("DoNotCallSuggester")
-final class NodeJournal {
+/// The undo journal of a node's disk, and the state machine's actions on it. Thread-safe.
+///
+/// It lies below every [DataPath] and lives as long as the node, so it sees every write in either role. A boundary has
+/// its ID as its name in the journal; an anchor's name has a prefix.
+final class NodeJournal implements AutoCloseable {
+    private static final String ANCHOR = "anchor-";
+
+    private final BlockDevice image;
+    private volatile Consumer<Event> post = _ -> {};
+
+    /// Null on a node that is not hosted and has never had snapshots.
+    private final @Nullable SnapshotDevice device;
+
+    /// Keeps the reports of the history in the order of its changes. It is never held across I/O.
+    private final ReentrantLock reporting = new ReentrantLock();
+
+    /// The boundary that was prepared last, until it is cut. Used only by the actor's thread.
+    private @Nullable String prepared;
+
+    /// The thread of the last copy.
+    private volatile @Nullable Thread copier;
+
+    /// Opens the journal in the directory `STATE.snapshots`.
+    NodeJournal(NodeOptions options, boolean hosted, BlockDevice image) throws BlockException {
+        this.image = image;
+
+        Path directory = options.state.resolveSibling(options.state.getFileName() + ".snapshots");
+        device = hosted || Files.exists(directory)
+                ? SnapshotDevice.open(directory, image, options.snapshotSpace, this::report)
+                : null;
+    }
+
+    /// Returns the image as the data path uses it.
+    BlockDevice disk() {
+        return device == null ? image : device;
+    }
+
+    /// Returns the journal; empty if the node has none.
+    Optional<SnapshotDevice> device() {
+        return Optional.ofNullable(device);
+    }
+
+    private SnapshotDevice require() throws BlockException {
+        return device().orElseThrow(
+                        () -> new BlockException(Kind.UNSUPPORTED, "only the replicas of a cluster have snapshots"));
+    }
+
+    private List<Snapshot> list() {
+        return device == null ? List.of() : device.list();
+    }
+
+    /// Begins to report to a state machine, which receives the present boundaries first.
+    void reportTo(Consumer<Event> machine) {
+        post = machine;
+        report();
+    }
+
+    private void report() {
+        if (device == null) {
+            return;
+        }
+        reporting.lock();
+        try {
+            post.accept(new Event.HistoryChanged(
+                    list().stream().map(NodeJournal::boundary).toList()));
+        } finally {
+            reporting.unlock();
+        }
+    }
+
+    private static Boundary boundary(Snapshot snapshot) {
+        if (snapshot.id().startsWith(ANCHOR)) {
+            return new Boundary(Nonce.parse(snapshot.id().substring(ANCHOR.length())), Boundary.Kind.HIDDEN);
+        }
+        return new Boundary(
+                Nonce.parse(snapshot.id()),
+                !snapshot.durable()
+                        ? Boundary.Kind.HIDDEN
+                        : snapshot.damaged() ? Boundary.Kind.DAMAGED : Boundary.Kind.SNAPSHOT);
+    }
+
     List<ReplicaSnapshots.Held> held() {
-        return List.of();
+        return list().stream()
+                .filter(it -> boundary(it).kind() == Boundary.Kind.SNAPSHOT)
+                .map(it -> new ReplicaSnapshots.Held(Nonce.parse(it.id()), it.size(), it.bytes()))
+                .toList();
+    }
+
+    /// Returns the name of a snapshot. A boundary that is not durable may have been cut too late, and is never read.
+    private String committed(Nonce id) throws BlockException {
+        String name = id.toString();
+        if (list().stream().noneMatch(it -> it.id().equals(name) && it.durable())) {
+            throw new BlockException(Kind.GONE, "this member has no copy of the snapshot " + id);
+        }
+        return name;
     }
 
     BlockDevice open(Nonce id) throws BlockException {
-        throw new BlockException(BlockException.Kind.GONE, "this member has no copy of the snapshot " + id);
+        return require().view(committed(id));
     }
 
-    List<Extent> changes(Nonce older, Nonce newer, long offset) throws BlockException {
-        throw new BlockException(BlockException.Kind.GONE, "this member has no copy of the snapshot " + older);
+    /// @param newer null for the disk as it is
+    List<Extent> changes(Nonce older, @Nullable Nonce newer, long offset) throws BlockException {
+        return require().changes(committed(older), newer == null ? null : committed(newer), offset);
+    }
+
+    /// Removes every boundary, because the image no longer holds the blocks that they share with it.
+    void clear() throws BlockException {
+        if (device != null) {
+            device.clear();
+            report();
+        }
+    }
+
+    /// Runs a phase of a snapshot. Only the actor's thread calls this.
+    ///
+    /// @param flush flushes the disk, and reports a failure to the state machine
+    void take(Action.TakeSnapshot action, Actor.Work flush) {
+        String name = (action.anchor() ? ANCHOR : "") + action.id();
+        String unused = prepared;
+        switch (action.phase()) {
+            case PREPARE -> {
+                prepared = name;
+                start(action.ticket(), () -> {
+                    if (unused != null && !unused.equals(name)) {
+                        require().delete(unused);
+                    }
+                    require().prepare(name);
+                });
+            }
+            case CUT ->
+                run(action.ticket(), () -> {
+                    if (!name.equals(unused) || !require().cut(name)) {
+                        throw new IOException("the snapshot is not prepared");
+                    }
+                    prepared = null;
+                });
+            case FLUSH -> start(action.ticket(), flush);
+            case COMMIT -> start(action.ticket(), () -> require().makeDurable(name));
+            case HOLD, ABORT -> throw new IllegalArgumentException("not a phase of the journal: " + action);
+        }
+    }
+
+    void delete(Action.DeleteBoundary action) {
+        start(action.ticket(), () -> {
+            require().delete(ANCHOR + action.id());
+            require().delete(action.id().toString());
+        });
+    }
+
+    void copy(Action.CopySnapshots action, Peer holder) {
+        copier = start(action.ticket(), () -> fetch(holder, action.ids()));
+    }
+
+    private void fetch(Peer holder, Set<Nonce> ids) throws IOException {
+        if (!ids.isEmpty()) {
+            throw new IOException("%s cannot supply snapshots".formatted(holder.monitor()));
+        }
+    }
+
+    /// @param volume supplies the primary's edge when its clients have left it
+    void revert(Action.Revert action, SnapshotWriteBack.Target volume) {
+        start(action.ticket(), () -> SnapshotWriteBack.run(this, action.id(), volume));
+    }
+
+    private Thread start(long ticket, Actor.Work work) {
+        return Thread.ofVirtual().name("colo-journal-" + ticket).start(() -> run(ticket, work));
+    }
+
+    private void run(long ticket, Actor.Work work) {
+        Event outcome = new Event.Done(ticket);
+        try {
+            work.run();
+        } catch (IOException | InterruptedException | RuntimeException | Error e) {
+            outcome = new Event.Failed(
+                    ticket, Event.FailureSource.LOCAL, Objects.requireNonNullElse(e.getMessage(), e.toString()));
+        }
+        report();
+        post.accept(outcome);
+    }
+
+    /// Ends a copy, and closes the journal's files. The data path is closed.
+    @Override
+    public void close() throws BlockException {
+        Optional.ofNullable(copier).ifPresent(Thread::interrupt);
+        if (device != null) {
+            device.close();
+        }
     }
 }

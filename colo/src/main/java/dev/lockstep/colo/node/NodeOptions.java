@@ -1,6 +1,7 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.OptionRules;
@@ -78,6 +79,7 @@ public final class NodeOptions {
     final Duration hookTimeout;
     final UnaryOperator<Gate> diskDecorator;
     final ImageLayer imageLayer;
+    final SpaceGuard snapshotSpace;
     final Settings settings;
 
     private NodeOptions(Builder given) {
@@ -109,6 +111,7 @@ public final class NodeOptions {
         hookTimeout = given.hookTimeout;
         diskDecorator = given.diskDecorator;
         imageLayer = given.imageLayer;
+        snapshotSpace = given.snapshotSpace;
         settings = settings(given);
         // A supervised guest ends with its node, so there is nothing to spare.
         fenceDelay = given.fenceDelay.orElse(settings.supervised() ? Duration.ZERO : FENCE_DELAY_DEFAULT);
@@ -232,6 +235,7 @@ public final class NodeOptions {
         private PairTls tls = PairTls.NONE;
         private UnaryOperator<Gate> diskDecorator = UnaryOperator.identity();
         private ImageLayer imageLayer = ImageLayer.NONE;
+        private SpaceGuard snapshotSpace = SpaceGuard.NONE;
         private UnaryOperator<BufferStore> bufferDecorator = UnaryOperator.identity();
 
         private Builder(String name, Disks disks) {
@@ -414,6 +418,14 @@ public final class NodeOptions {
         /// @hidden
         public Builder imageLayer(ImageLayer imageLayer) {
             this.imageLayer = imageLayer;
+            return this;
+        }
+
+        /// Sets what limits the space of the snapshots.
+        ///
+        /// @hidden
+        public Builder snapshotSpace(SpaceGuard snapshotSpace) {
+            this.snapshotSpace = snapshotSpace;
             return this;
         }
 

@@ -337,7 +337,7 @@ public final class ReplicaNode implements Side {
     ///
     /// @hidden
     public ReplicaSnapshots snapshots() {
-        return new ReplicaSnapshots(options.name, actor, executor.journal());
+        return new ReplicaSnapshots(options.name, actor, executor.journal(), executor.damage());
     }
 
     /// Gives a running pair a membership record with its two nodes.

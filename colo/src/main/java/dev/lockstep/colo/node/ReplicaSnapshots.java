@@ -41,8 +41,10 @@ public final class ReplicaSnapshots {
     private final String volume;
     private final Actor actor;
     private final NodeJournal journal;
+    private final DiskDamage damage;
 
-    ReplicaSnapshots(String volume, Actor actor, NodeJournal journal) {
+    ReplicaSnapshots(String volume, Actor actor, NodeJournal journal, DiskDamage damage) {
+        this.damage = damage;
         this.volume = volume;
         this.actor = actor;
         this.journal = journal;
@@ -152,7 +154,7 @@ public final class ReplicaSnapshots {
 
     /// Returns the intact snapshots of this member, oldest first. It does not block.
     public List<Held> list() {
-        return journal.held();
+        return damage.pending().isPresent() ? List.of() : journal.held();
     }
 
     /// Returns why the last copy, deletion or revert failed, until one succeeds.
@@ -163,6 +165,10 @@ public final class ReplicaSnapshots {
     /// Opens a read-only view of a snapshot, which the caller closes. Its requests fail once the snapshot is deleted
     /// or the replica has stopped.
     public BlockDevice open(Nonce id) throws BlockException {
+        Optional<String> lost = damage.pending();
+        if (lost.isPresent()) {
+            throw new BlockException(BlockException.Kind.CORRUPT, lost.get());
+        }
         return journal.open(id);
     }
 
