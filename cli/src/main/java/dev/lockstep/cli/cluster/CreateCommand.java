@@ -2,20 +2,13 @@ package dev.lockstep.cli.cluster;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.copy.CopyOptions;
-import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.image.OpenImage;
-import dev.lockstep.nbd.NbdUri;
-import dev.lockstep.nbd.client.RemoteDevice;
-import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
-import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -36,8 +29,6 @@ import picocli.CommandLine.Parameters;
             "  lockstep volume create vm2 20G --from debian.qcow2 --replicas 2"
         })
 final class CreateCommand extends VolumeCommand.Named {
-
-    private static final Duration PROGRESS_INTERVAL = Duration.ofSeconds(1);
 
     @Parameters(
             index = "1",
@@ -69,7 +60,8 @@ final class CreateCommand extends VolumeCommand.Named {
     void run(ClusterClient client) throws IOException, InterruptedException {
         int count = replicas == null ? 0 : VolumeCommand.checkReplicas(replicas);
         if (from != null) {
-            try (OpenImage image = open(from)) {
+            String path = from;
+            try (OpenImage image = open(path)) {
                 Gate source = image.connect(true);
                 long needed = source.size();
                 long bytes = size == null ? Math.ceilDiv(needed, SECTOR_BYTES) * SECTOR_BYTES : size.count();
@@ -78,7 +70,8 @@ final class CreateCommand extends VolumeCommand.Named {
                             "cannot create %s: %s has %d bytes, which is more than SIZE; pass a larger SIZE, or none"
                                     .formatted(Names.quote(name), from, needed));
                 }
-                print(client.create(name, bytes, count, export -> copy(source, export)));
+                print(client.create(
+                        name, bytes, count, export -> ImageCopy.run(source, path, export, this::printProgress)));
             }
         } else if (format != null) {
             throw new UsageError("--format is the format of --from, which is missing");
@@ -94,43 +87,6 @@ final class CreateCommand extends VolumeCommand.Named {
             return ImportSource.open(image, format);
         } catch (IllegalArgumentException e) {
             throw new UsageError("--from: " + e.getMessage());
-        }
-    }
-
-    private void copy(Gate source, NbdUri export) throws IOException, InterruptedException {
-        try (RemoteDevice target = RemoteDevice.open(RemoteOptions.of(export))) {
-            DeviceCopy copy =
-                    new DeviceCopy(source, new Gate(target), source.size(), CopyOptions.DEFAULT.withTargetIsZero());
-            Thread reporter = Thread.ofVirtual().name("progress").start(() -> report(copy, source.size()));
-            try {
-                copy.run();
-                target.flush();
-            } finally {
-                reporter.interrupt();
-                reporter.join();
-            }
-        } catch (BlockException e) {
-            throw new IOException(
-                    "cannot copy %s to %s: %s; the volume is deleted%s"
-                            .formatted(
-                                    from,
-                                    name,
-                                    e.getMessage(),
-                                    e.kind() == BlockException.Kind.CORRUPT
-                                            ? ". The image is cut off or damaged; " + ImportSource.COPY_AGAIN
-                                            : ""),
-                    e);
-        }
-    }
-
-    private void report(DeviceCopy copy, long totalBytes) {
-        try {
-            while (true) {
-                Thread.sleep(PROGRESS_INTERVAL);
-                printProgress("copied " + StatusText.percent(copy.doneBytes(), totalBytes));
-            }
-        } catch (InterruptedException _) {
-            // The copy has ended.
         }
     }
 }

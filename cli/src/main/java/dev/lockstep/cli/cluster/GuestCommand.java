@@ -23,6 +23,7 @@ import picocli.CommandLine.Parameters;
         name = "guest",
         description = "Keep libvirt guests running on the hosts of a cluster.",
         subcommands = {
+            GuestImportCommand.class,
             GuestCommand.Add.class,
             GuestCommand.ListGuests.class,
             GuestCommand.Start.class,
@@ -34,14 +35,14 @@ import picocli.CommandLine.Parameters;
         footer = {
             "",
             "Examples:",
-            "  lockstep guest add vm1             make the domain vm1 highly available",
+            "  lockstep guest import vm1          make the domain vm1 highly available",
             "  lockstep guest list                show each guest's state and host",
             "  lockstep guest migrate vm1 bravo   move it to the host bravo"
         })
 public final class GuestCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: add, list, start, stop, migrate, set or remove");
+        throw new UsageError("a command is required: import, add, list, start, stop, migrate, set or remove");
     }
 
     /// A command that stores a request for one guest, and waits for its result.
@@ -66,15 +67,20 @@ public final class GuestCommand implements Callable<Integer> {
             return 120;
         }
 
+        /// Returns the guest's status.
+        JsonNode execute(ClusterClient client, ObjectNode request) throws IOException, InterruptedException {
+            return client.execute("guest-" + commandName(), request);
+        }
+
         @Override
         final void run(ClusterClient client) throws IOException, InterruptedException {
             int seconds = timeout == null ? defaultTimeoutSeconds() : timeout;
             if (seconds < 0) {
                 throw new UsageError("--timeout must not be negative");
             }
-            JsonNode status = client.execute(
-                    "guest-" + commandName(), arguments().put("name", name).put("timeout", seconds));
+            JsonNode status = execute(client, arguments().put("name", name).put("timeout", seconds));
             status.path("warnings").forEach(it -> printProgress("warning: " + it.asText()));
+            status.path("notes").forEach(it -> printProgress("note: " + it.asText()));
             String state = status.path("state").asText();
             String place = status.has("host") && !state.equals("stopped")
                     ? " on " + status.path("host").asText()
@@ -86,19 +92,18 @@ public final class GuestCommand implements Callable<Integer> {
     @Command(
             name = "add",
             description = {
-                "Make a libvirt domain highly available, and start it.",
+                "Make a libvirt domain whose disks are volumes highly available, and start it.",
                 "",
-                "Run it on the host where the domain is defined or running. Every writable disk must be a volume of the"
-                        + " cluster. From now on, these volumes accept writes only from the guest's host. After `virsh"
-                        + " edit`, run it again to store the new definition."
+                "Run it on the host where the domain is defined or running. From now on, its volumes accept writes only"
+                        + " from the guest's host. For a domain with other disks, use `lockstep guest import`."
             },
             footer = {"", "Example:", "  lockstep guest add vm1"})
-    static final class Add extends Request {
+    static class Add extends Request {
         @Option(
                 names = "--restart-after",
                 paramLabel = "SECONDS",
                 description = "How long the guest's host may be offline before another host restarts the guest. Allow"
-                        + " for a restart of the service. Default: 30.")
+                        + " for a restart of the service. Default: unchanged, or 30.")
         private @Nullable Integer restartAfter;
 
         @Override
@@ -111,7 +116,18 @@ public final class GuestCommand implements Callable<Integer> {
             name = "start",
             description = "Start a guest or resume a paused one, and keep it running.",
             footer = {"", "Example:", "  lockstep guest start vm1"})
-    static final class Start extends Request {}
+    static final class Start extends Request {
+        @Option(
+                names = "--discard-local",
+                description = "Start it on its volumes alone. It loses its disks outside the cluster, the writes since"
+                        + " an external snapshot, and the memory from `virsh managedsave`.")
+        private boolean discardLocal;
+
+        @Override
+        ObjectNode arguments() {
+            return discardLocal ? Json.object().put("discard-local", true) : Json.object();
+        }
+    }
 
     @Command(
             name = "stop",
@@ -182,7 +198,7 @@ public final class GuestCommand implements Callable<Integer> {
             List<GuestStatus> guests = statusForList(client).guests();
             StringBuilder text = new StringBuilder(
                     guests.isEmpty()
-                            ? "The cluster has no guests; see `lockstep guest add`."
+                            ? "The cluster has no guests; see `lockstep guest import`."
                             : StatusText.guests(guests));
             for (GuestStatus guest : guests) {
                 guest.notes().forEach(note -> text.append("\n" + guest.name() + ": " + note));

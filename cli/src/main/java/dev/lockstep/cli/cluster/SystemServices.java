@@ -99,6 +99,11 @@ final class SystemServices {
         files.write(config.resolveSibling("cluster.conf"), "COMMAND=\"cluster serve --config %s\"\n".formatted(config));
         if (hasUser(QEMU_USER)) {
             run("usermod", "-aG", CLIENT_GROUP, QEMU_USER);
+            files.write(UNITS.resolve(UNIT + ".service.d/qemu.conf"), """
+                    # A QEMU that was started before its user joined %s needs an ACL on the socket.
+                    [Service]
+                    ExecStartPost=-+/bin/sh -c 'echo "a+ %s/cluster.sock - - - - u:%s:rw" | systemd-tmpfiles --create -'
+                    """.formatted(CLIENT_GROUP, SOCKETS, QEMU_USER));
         }
         run("systemctl", "daemon-reload");
         try {

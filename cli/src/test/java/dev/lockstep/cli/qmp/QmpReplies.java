@@ -126,6 +126,11 @@ final class QmpReplies {
                 ReplyTable.describe(sample(ClusterClient.Recovery.class), List.of(ClusterClient.Recovery.class)));
         replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
         replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
+        replies.put("guest-create", "Reply: as for [`guest-migrate`](#guest-migrate).\n");
+        replies.put(
+                "guest-describe",
+                "Reply: `name`, `uuid`, `xml` and `host` (str), `volumes` and `localDisks` ([str]), `stopped` (bool) and `restartAfterSeconds` (int).\n");
+        replies.put("guest-import-check", "Reply: `uuid` and `socket` (str).\n");
         add.accept("cluster-shutdown cluster-cancel-shutdown", "");
         replies.put("cluster-stop", "Reply: an object with a member (str) for each host.\n");
         replies.put("guest-resize", "Reply: `message` (str).\n");

@@ -1,133 +1,273 @@
 package dev.lockstep.cluster.guest;
 
 import java.io.IOException;
-import java.io.StringReader;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
+import java.util.NavigableSet;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
-import java.util.stream.IntStream;
-import javax.xml.parsers.DocumentBuilder;
-import javax.xml.parsers.DocumentBuilderFactory;
-import javax.xml.parsers.ParserConfigurationException;
-import org.w3c.dom.Element;
-import org.w3c.dom.NodeList;
-import org.xml.sax.InputSource;
-import org.xml.sax.SAXException;
-import org.xml.sax.helpers.DefaultHandler;
+import java.util.UUID;
+import java.util.stream.Stream;
 
-/// Checks that a libvirt domain can run on any host, and finds its volumes.
+/// The XML of a libvirt domain, as `virsh dumpxml` prints it. Its methods change it in place. Not thread-safe.
 ///
-/// @param warnings the parts of the domain that may not survive the loss of a host
-record DomainXml(Definition definition, List<String> warnings) {
+/// A domain refers to its volumes by name: as the source of a disk or of its `<nvram>`, and in its `<metadata>` for
+/// the state of its TPM.
+///
+/// @hidden
+public final class DomainXml {
+    /// The namespace of the metadata that names the TPM's volume. `guest-helper` has it too.
+    private static final String TPM_NAMESPACE = "urn:lockstep:tpm";
+
+    private static final String TPM_TAG = "lockstep:tpm";
+
+    /// The namespace of the metadata in which an unfinished import lists the volumes that it has created.
+    public static final String IMPORT_NAMESPACE = "urn:lockstep:import";
+
+    /// The prefix of [#IMPORT_NAMESPACE].
+    public static final String IMPORT_PREFIX = "lockstep-import";
+
+    private final Xml domain;
+    private final Path socket;
+
+    private DomainXml(Xml domain, Path socket) {
+        this.domain = domain;
+        this.socket = socket;
+    }
+
     /// Reads the output of `virsh dumpxml`.
     ///
     /// @param socket the NBD socket of the cluster
-    /// @throws IOException if a writable disk is not a volume, or if there is no such disk
-    static DomainXml parse(String xml, Path socket, int restartAfterSeconds) throws IOException {
-        Element domain = root(xml);
-        Set<String> volumes = new TreeSet<>();
-        List<String> warnings = new ArrayList<>();
-        for (Element disk : find(domain, "devices", "disk")) {
-            String target = attribute(disk, "dev", "target");
-            boolean isVolume = disk.getAttribute("type").equals("network")
-                    && attribute(disk, "protocol", "source").equals("nbd")
-                    && attribute(disk, "socket", "source", "host").equals(socket.toString());
-            if (!find(disk, "readonly").isEmpty()) {
-                if (!isVolume && !find(disk, "source").isEmpty()) {
-                    warnings.add("the source of the read-only disk %s must exist on every host".formatted(target));
-                }
-            } else if (!isVolume) {
-                throw new IOException("its writable disk %s is not a volume of the cluster. %s"
-                        .formatted(target, attachAdvice(socket, target)));
-            } else {
-                volumes.add(attribute(disk, "name", "source"));
-                if (find(disk, "source", "reconnect").isEmpty()) {
-                    warnings.add(
-                            "the disk %s fails when the service restarts; add <reconnect delay='60'/> to its <source>"
-                                    .formatted(target));
-                }
+    /// @throws IOException if the text is not a domain as libvirt prints it
+    public static DomainXml parse(String xml, Path socket) throws IOException {
+        Xml domain = Xml.parse(xml);
+        for (String tag : List.of("name", "uuid", "memory")) {
+            if (!domain.has(tag)) {
+                throw new IOException("its XML has no <%s>".formatted(tag));
             }
         }
-        if (volumes.isEmpty()) {
-            throw new IOException("it has no writable disk, so it cannot be fenced. " + attachAdvice(socket, "vda"));
+        DomainXml parsed = new DomainXml(domain, socket);
+        if (!domain.child("memory").content().matches("[0-9]{1,15}")
+                || !List.of("", "KiB").contains(domain.get("memory", "unit"))) {
+            throw new IOException("its <memory> is not a number of KiB");
         }
-        for (String path : List.of("os/nvram", "devices/tpm", "devices/filesystem", "devices/hostdev")) {
-            if (!find(domain, path.split("/")).isEmpty()) {
-                warnings.add("the state of <%s> stays on its host, and is not replicated"
-                        .formatted(path.substring(path.indexOf('/') + 1)));
-            }
+        if (!parsed.uuid().matches("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")) {
+            throw new IOException("its <uuid> is invalid");
         }
-        // libvirt always prints the memory in KiB.
-        String kibibytes = text(domain, "memory");
-        if (!kibibytes.matches("[0-9]{1,15}")) {
-            throw new IOException("its <memory> is not a number");
+        if (!parsed.name().matches("[^/\\p{Cc}]+")) {
+            throw new IOException("its name is empty, or contains a slash or a control character");
         }
-        return new DomainXml(
-                new Definition(
-                        text(domain, "name"),
-                        text(domain, "uuid"),
-                        xml,
-                        Long.parseLong(kibibytes) << 10,
-                        volumes,
-                        restartAfterSeconds),
-                warnings);
+        return parsed;
     }
 
-    private static String attachAdvice(Path socket, String target) {
-        return ("Create a volume with `lockstep volume create NAME SIZE --from IMAGE`, and put this disk in the domain with"
-                        + " `virsh edit`: <disk type='network' device='disk'><driver name='qemu' type='raw' cache='none'"
-                        + " discard='unmap'/><source protocol='nbd' name='NAME'><host transport='unix' socket='%s'/>"
-                        + "<reconnect delay='60'/></source><target dev='%s'/></disk>")
-                .formatted(escape(socket.toString()), escape(target));
+    public String text() {
+        return domain.text();
     }
 
-    private static String escape(String text) {
-        return text.replace("&", "&amp;").replace("<", "&lt;").replace("'", "&apos;");
+    public String name() {
+        return domain.child("name").content();
     }
 
-    private static Element root(String xml) throws IOException {
-        try {
-            DocumentBuilderFactory factory = DocumentBuilderFactory.newDefaultInstance();
-            factory.setFeature("http://apache.org/xml/features/disallow-doctype-decl", true);
-            DocumentBuilder builder = factory.newDocumentBuilder();
-            builder.setErrorHandler(new DefaultHandler());
-            return builder.parse(new InputSource(new StringReader(xml))).getDocumentElement();
-        } catch (ParserConfigurationException | SAXException e) {
-            throw new IOException("its XML is invalid: " + e.getMessage(), e);
-        }
+    public String uuid() {
+        return domain.child("uuid").content();
     }
 
-    /// Returns the elements at a path below an element.
-    private static List<Element> find(Element parent, String... path) {
-        List<Element> found = List.of(parent);
-        for (String tag : path) {
-            found = found.stream().flatMap(each -> children(each, tag).stream()).toList();
-        }
-        return found;
+    /// Whether this is the XML of a running instance.
+    public boolean isActive() {
+        return !domain.get("id").isEmpty();
     }
 
-    private static List<Element> children(Element parent, String tag) {
-        NodeList nodes = parent.getChildNodes();
-        return IntStream.range(0, nodes.getLength())
-                .mapToObj(nodes::item)
-                .filter(node -> node instanceof Element && node.getNodeName().equals(tag))
-                .map(Element.class::cast)
+    long memoryBytes() {
+        return Long.parseLong(domain.child("memory").content()) << 10;
+    }
+
+    private Stream<DomainDisk> disks() {
+        return domain.all("devices/disk").stream().map(it -> new DomainDisk(it, socket));
+    }
+
+    public List<DomainDisk> writableDisks() {
+        return disks().filter(DomainDisk::isWritable).toList();
+    }
+
+    /// Returns the writable disks that are outside the cluster.
+    public List<DomainDisk> localDisks() {
+        return writableDisks().stream().filter(it -> it.volume().isEmpty()).toList();
+    }
+
+    public Optional<DomainDisk> disk(String target) {
+        return disks().filter(it -> it.target().equals(target)).findFirst();
+    }
+
+    /// Returns the store of the UEFI variables.
+    public Optional<DomainDisk> nvram() {
+        return domain.first("os/nvram").map(it -> new DomainDisk(it, socket));
+    }
+
+    private Stream<DomainDisk> stores() {
+        return Stream.concat(disks(), nvram().stream());
+    }
+
+    /// Returns the version, `1.2` or `2.0`, of an emulated TPM whose state is in libvirt's default directory.
+    public Optional<String> tpmVersion() {
+        return domain.all("devices/tpm/backend").stream()
+                .filter(it -> it.get("type").equals("emulator") && !it.has("source"))
+                .map(it -> it.get("version").equals("1.2") ? "1.2" : "2.0")
+                .findFirst();
+    }
+
+    /// Returns the volume that has the state of the TPM.
+    public Optional<String> tpmVolume() {
+        return tpmVersion().flatMap(_ -> domain.first("metadata/" + TPM_TAG)).map(it -> it.get("volume"));
+    }
+
+    public void setTpmVolume(String volume) {
+        domain.child("metadata")
+                .child(TPM_TAG)
+                .set("xmlns:lockstep", TPM_NAMESPACE)
+                .set("volume", volume);
+    }
+
+    /// Returns the volumes that hold the guest's state.
+    public NavigableSet<String> volumes() {
+        NavigableSet<String> volumes = new TreeSet<>();
+        stores().filter(DomainDisk::isWritable).forEach(it -> volumes.addAll(it.volumes()));
+        tpmVolume().ifPresent(volumes::add);
+        return volumes;
+    }
+
+    /// Whether the domain refers to a volume in any way.
+    public boolean mentions(String volume) {
+        return volumes().contains(volume) || disks().anyMatch(it -> it.volumes().contains(volume));
+    }
+
+    /// Removes the list of an unfinished import, and returns its volumes. The list of a clone's original is ignored.
+    public List<String> takeImportVolumes() {
+        Optional<Xml> list = domain.first("metadata/%s:import".formatted(IMPORT_PREFIX));
+        list.ifPresent(Xml::detach);
+        return list.filter(it -> it.get("uuid").equals(uuid())).stream()
+                .flatMap(it -> Stream.of(it.get("volumes").split(" ")))
                 .toList();
     }
 
-    private static String attribute(Element parent, String name, String... path) {
-        return find(parent, path).stream()
-                .findFirst()
-                .map(it -> it.getAttribute(name))
-                .orElse("");
+    /// Attaches all writable disks, which must be on volumes, as vhost-user-blk devices.
+    public void useVhostUser() {
+        writableDisks().forEach(DomainDisk::useVhostUser);
+        Xml backing = domain.child("memoryBacking");
+        if (!backing.has("source")) {
+            backing.child("source").set("type", "memfd");
+        }
+        backing.child("access").set("mode", "shared");
     }
 
-    private static String text(Element parent, String tag) throws IOException {
-        return find(parent, tag).stream()
-                .findFirst()
-                .orElseThrow(() -> new IOException("its XML has no <%s>".formatted(tag)))
-                .getTextContent();
+    /// Adds the missing settings that let the guest wait for its volumes. Returns whether any was missing.
+    boolean addOutageSettings() {
+        return stores().map(DomainDisk::addOutageSettings).toList().contains(true);
+    }
+
+    /// Removes the writable disks that are outside the cluster. An overlay is replaced by the volume below it.
+    void dropLocalDisks() {
+        for (DomainDisk disk : localDisks()) {
+            disk.volumes().stream().findFirst().ifPresentOrElse(disk::moveTo, disk.node()::detach);
+        }
+    }
+
+    /// Makes this the definition of a copy.
+    ///
+    /// @param volumes the new name of each volume; other volumes keep their names
+    /// @param newIdentity whether the copy gets a new UUID, and new MAC addresses when libvirt defines it
+    public void rename(String name, Map<String, String> volumes, boolean newIdentity) {
+        if (newIdentity || !name.equals(name())) {
+            // These would collide with the original's, and libvirt generates them again.
+            domain.remove("devices/interface/target", "genid").all("devices/channel").stream()
+                    .filter(it -> it.get("source", "path").contains("/libvirt/qemu/channel/"))
+                    .forEach(it -> it.remove("source"));
+            domain.all("devices/graphics").stream()
+                    .filter(it -> !it.get("port").isEmpty())
+                    .forEach(it -> it.unset("port", "tlsPort").set("autoport", "yes"));
+            nvram().filter(it -> it.volume().isEmpty())
+                    .ifPresent(it -> it.node().setContent("").unset("type"));
+        }
+        domain.child("name").setContent(name);
+        stores().forEach(it -> it.rename(volumes));
+        tpmVolume().map(volumes::get).ifPresent(this::setTpmVolume);
+        if (newIdentity) {
+            String old = uuid();
+            String next = UUID.randomUUID().toString();
+            domain.child("uuid").setContent(next);
+            domain.all("sysinfo/system/entry").stream()
+                    .filter(it -> it.content().equalsIgnoreCase(old))
+                    .forEach(it -> it.setContent(next));
+            domain.all("devices/interface").forEach(it -> it.child("mac").set("address", randomMac()));
+        }
+    }
+
+    private static String randomMac() {
+        return "52:54:00" + UUID.randomUUID().toString().substring(0, 6).replaceAll("..", ":$0");
+    }
+
+    /// Rejects a domain that cannot become a guest.
+    void requireProtected() throws IOException {
+        if (!localDisks().isEmpty()) {
+            throw new IOException(("its writable disk %s is not a volume of the cluster. To copy it into one, run"
+                            + " `lockstep guest import` instead")
+                    .formatted(localDisks().getFirst().target()));
+        }
+        if (writableDisks().isEmpty()) {
+            throw new IOException("it has no writable disk, so it cannot be fenced. Create a volume, and attach it: "
+                    + DomainDisk.xml("vda", "VOLUME", socket));
+        }
+    }
+
+    /// Returns the state other than disks that stays on its host, one message each.
+    List<String> warnings() {
+        List<String> warnings = new ArrayList<>();
+        String remedy = " not replicated; run `lockstep guest import` on its host";
+        if (nvram().filter(it -> it.volume().isEmpty()).isPresent()) {
+            warnings.add("its UEFI variables are" + remedy);
+        }
+        if (domain.has("devices/tpm") && tpmVolume().isEmpty()) {
+            warnings.add(
+                    tpmVersion().isPresent()
+                            ? "the state of its TPM is" + remedy
+                            : "the state of its TPM is not replicated, because it is not in libvirt's own directory");
+        }
+        return warnings;
+    }
+
+    /// Returns the devices whose state the cluster cannot replicate, one message each.
+    List<String> deviceWarnings() {
+        return Stream.of("filesystem", "hostdev")
+                .filter(tag -> domain.has("devices/" + tag))
+                .map("the state of <%s> stays on its host, and is not replicated"::formatted)
+                .toList();
+    }
+
+    /// Returns what a host needs to start the domain. Each is a kind that `guest-helper` knows, a space and a name.
+    Set<String> needs() {
+        Set<String> needs = new LinkedHashSet<>();
+        disks().filter(it -> !it.isWritable())
+                .filter(it -> !it.node().get("source", "startupPolicy").equals("optional"))
+                .forEach(it -> {
+                    needs.add("file " + it.path());
+                    needs.add("pool " + it.node().get("source", "pool"));
+                });
+        Stream.of("os/loader", "os/kernel", "os/initrd", "os/dtb", "devices/emulator")
+                .flatMap(path -> domain.all(path).stream())
+                .forEach(it -> needs.add("file " + it.content()));
+        domain.all("devices/filesystem/source").forEach(it -> needs.add("file " + it.get("dir")));
+        for (Xml source : domain.all("devices/interface/source")) {
+            needs.add("network " + source.get("network"));
+            needs.add("interface " + (source.get("network").isEmpty() ? source.get("bridge") + source.get("dev") : ""));
+        }
+        needs.add(domain.get("type").equals("kvm") ? "file /dev/kvm" : "file ");
+        needs.add("machine " + domain.get("os/type", "machine"));
+        needs.add(tpmVersion().isPresent() ? "program swtpm" : "program ");
+        needs.add("secret " + domain.get("devices/tpm/backend/encryption", "secret"));
+        needs.removeIf(it -> it.endsWith(" ") || it.chars().anyMatch(Character::isISOControl));
+        return needs;
     }
 }

@@ -135,7 +135,10 @@ record Guest(
     }
 
     Guest redefined(Definition next) {
-        return edit(draft -> draft.definition = next);
+        return edit(draft -> {
+            draft.definition = next;
+            draft.fenced.retainAll(next.volumes());
+        });
     }
 
     Guest requested(Request next) {

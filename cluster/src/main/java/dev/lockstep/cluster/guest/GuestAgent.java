@@ -37,6 +37,7 @@ final class GuestAgent implements AutoCloseable {
     private final GuestHost host;
     private final StartOrder order;
     private final GuestCatalog catalog;
+    private final GuestState state;
     private final LibvirtHelper libvirt = LibvirtHelper.SYSTEM;
 
     /// Lets one thread at a time open or close `tunnel`.
@@ -45,7 +46,8 @@ final class GuestAgent implements AutoCloseable {
     /// Null until this host accepts its first migration.
     private @Nullable MigrationTunnel tunnel;
 
-    GuestAgent(GuestHost host, GuestCatalog catalog) {
+    GuestAgent(GuestHost host, GuestCatalog catalog, GuestState state) {
+        this.state = state;
         this.host = host;
         this.catalog = catalog;
         order = new StartOrder(host.monitors(), System::nanoTime);
@@ -171,6 +173,10 @@ final class GuestAgent implements AutoCloseable {
                 if (next.phase() == Guest.Phase.MIGRATING) {
                     openTunnel(view);
                 }
+                if (guest.hasInstance() && guest.host().equals(host.name()) && next.phase() == Guest.Phase.STARTING) {
+                    // The restart may go to another host.
+                    state.sync(guest.name());
+                }
                 yield next;
             }
             case Command.START -> start(guest);
@@ -194,11 +200,13 @@ final class GuestAgent implements AutoCloseable {
         };
     }
 
-    private Guest start(Guest guest) {
+    private Guest start(Guest guest) throws InterruptedException {
         // A new instance has no caches, so earlier losses do not concern it.
         guest.definition().volumes().forEach(volume -> host.volumes().setSupervised(volume, false));
         try {
-            libvirt.define(guest.definition());
+            if (!state.prepareStart(guest)) {
+                return guest;
+            }
             libvirt.run("start", guest.definition());
             return guest.running();
         } catch (IOException e) {
@@ -206,8 +214,11 @@ final class GuestAgent implements AutoCloseable {
         }
     }
 
-    private Guest migrate(Guest guest, ClusterView view) {
+    private Guest migrate(Guest guest, ClusterView view) throws InterruptedException {
         try {
+            if (!state.prepareMigration(guest)) {
+                return guest;
+            }
             MigrationTunnel.send(
                     guest.definition(),
                     tunnelAddress(view, guest.destination()),

@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Reads and writes the keys `guests/NAME` and `guest-volumes/VOLUME` of the catalog. Thread-safe.
+/// Reads and writes the keys `guests/NAME`, `guest-state/NAME` and `guest-volumes/VOLUME`. Thread-safe.
 final class GuestCatalog {
     /// The value of `guests/NAME`.
     ///
@@ -39,6 +39,7 @@ final class GuestCatalog {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
     private static final String GUESTS = "guests/";
     private static final String VOLUMES = "guest-volumes/";
+    private static final String STATE = "guest-state/";
 
     private final CatalogStore store;
     private final Map<String, Parsed> parsed = new ConcurrentHashMap<>();
@@ -102,45 +103,97 @@ final class GuestCatalog {
         return view;
     }
 
-    /// Adds a guest on a host, or replaces the definition of a guest that has the same UUID and volumes.
-    void add(Definition definition, String host) throws IOException, InterruptedException {
-        ClusterView _ = store.update(view -> {
-            Optional<Guest> known = find(view, definition.name()).map(Entry::guest);
-            if (known.isPresent()) {
-                Definition old = known.get().definition();
-                if (!old.uuid().equals(definition.uuid())
-                        || !old.volumes().equals(definition.volumes())
-                        || known.get().request() == Guest.Request.REMOVED) {
-                    throw new IOException("a guest of that name has another UUID or other volumes, or is being removed;"
-                            + " run `lockstep guest remove` first");
-                }
-                return write(view, known.get().redefined(definition));
-            }
-            if (list(view).stream()
-                    .anyMatch(it -> it.guest().definition().uuid().equals(definition.uuid()))) {
-                throw new IOException("another guest has its UUID; run `lockstep guest remove` for that one");
-            }
-            CatalogEdit edit = write(view, Guest.added(definition, host));
-            for (String volume : definition.volumes()) {
-                requireUnused(view, volume);
-                edit.put(VOLUMES + volume, definition.name());
-            }
-            return edit;
-        });
+    /// Returns the edit that adds a guest, whose name must be free.
+    ///
+    /// @param start whether the guest should run
+    CatalogEdit add(ClusterView view, Definition definition, String host, boolean start, LocalState state)
+            throws IOException {
+        if (list(view).stream().anyMatch(it -> it.guest().definition().uuid().equals(definition.uuid()))) {
+            throw new IOException("another guest has its UUID; run `lockstep guest remove` for that one");
+        }
+        Guest guest = Guest.added(definition, host);
+        return claim(write(view, start ? guest : guest.stopped()), view, definition, state);
     }
 
-    private static void requireUnused(ClusterView view, String volume) throws IOException {
+    /// Returns the edit that changes a guest's definition and local state; an empty one if both are unchanged. The
+    /// volumes that it no longer has are [#released].
+    CatalogEdit redefine(ClusterView view, Guest guest, Definition definition, LocalState state) throws IOException {
+        if (guest.request() == Guest.Request.REMOVED) {
+            throw new IOException("it is being removed; add it again when `lockstep guest list` no longer shows it");
+        }
+        CatalogEdit edit =
+                definition.equals(guest.definition()) ? new CatalogEdit() : write(view, guest.redefined(definition));
+        return claim(edit, view, definition, state);
+    }
+
+    private static CatalogEdit claim(CatalogEdit edit, ClusterView view, Definition definition, LocalState state)
+            throws IOException {
+        for (String volume : definition.volumes()) {
+            Optional<String> obstacle = obstacle(view, volume, definition.name());
+            if (obstacle.isPresent()) {
+                throw new IOException(obstacle.get());
+            }
+            if (view.catalog().guestOf(volume).isEmpty()) {
+                edit.put(VOLUMES + volume, definition.name());
+            }
+        }
+        return put(edit, view, definition.name(), state);
+    }
+
+    /// Returns why a guest cannot have a volume; empty if it can.
+    static Optional<String> obstacle(ClusterView view, String volume, String guest) {
         VolumeRecord record = view.catalog().volumes().get(volume);
         if (record == null) {
-            throw new IOException("there is no volume %s; see `lockstep volume list`".formatted(Names.quote(volume)));
+            return Optional.of("there is no volume %s; see `lockstep volume list`".formatted(Names.quote(volume)));
         }
         if (record.origin() != null) {
-            throw new IOException("the volume %s is still being created; wait until it is complete".formatted(volume));
+            return Optional.of("the volume %s is still being created; wait until it is complete".formatted(volume));
         }
-        Optional<String> user = view.catalog().guestOf(volume);
-        if (user.isPresent()) {
-            throw new IOException("the guest %s uses the volume %s; give each guest its own volumes"
-                    .formatted(Names.quote(user.get()), volume));
+        return view.catalog()
+                .guestOf(volume)
+                .filter(user -> !user.equals(guest))
+                .map(user -> "the guest %s uses the volume %s; give each guest its own volumes"
+                        .formatted(Names.quote(user), volume));
+    }
+
+    /// Returns the volumes that have left their guest but are still fenced, and that no old instance can write to.
+    List<String> released(ClusterView view) {
+        return view.catalog().entries(VOLUMES).entrySet().stream()
+                .filter(entry -> find(view, entry.getValue())
+                        .map(Entry::guest)
+                        .map(it -> !it.definition()
+                                        .volumes()
+                                        .contains(entry.getKey().substring(VOLUMES.length()))
+                                && GuestStatus.deposed(it, view).isEmpty())
+                        .orElseGet(() ->
+                                view.catalog().get(GUESTS + entry.getValue()).isEmpty()))
+                .map(entry -> entry.getKey().substring(VOLUMES.length()))
+                .toList();
+    }
+
+    /// Ends a guest's claim on a volume, if it is still [#released].
+    void free(String volume) throws IOException, InterruptedException {
+        ClusterView _ = store.update(view ->
+                released(view).contains(volume) ? new CatalogEdit().delete(VOLUMES + volume) : new CatalogEdit());
+    }
+
+    static Optional<LocalState> localState(ClusterView view, String name) {
+        return read(view, STATE + name, LocalState.class);
+    }
+
+    /// Adds a guest's local state to an edit, unless it is unchanged.
+    static CatalogEdit put(CatalogEdit edit, ClusterView view, String name, LocalState state) {
+        return localState(view, name).equals(Optional.of(state)) ? edit : edit.put(STATE + name, state);
+    }
+
+    /// Returns the record that a key has; empty if the key is missing or invalid.
+    static <T extends Record> Optional<T> read(ClusterView view, String key, Class<T> type) {
+        Optional<String> text = view.catalog().get(key);
+        try {
+            return text.isEmpty() ? Optional.empty() : Optional.of(RecordJson.parse(text.get(), type));
+        } catch (IOException e) {
+            LOG.debug("the catalog's key {} is ignored: {}", Names.quote(key), e.getMessage());
+            return Optional.empty();
         }
     }
 
@@ -172,6 +225,7 @@ final class GuestCatalog {
         if (guest.request() == Guest.Request.REMOVED && guest.isFenced()) {
             edit.delete(GUESTS + guest.name()).delete(GuestPolicy.PREFIX + guest.name());
             guest.definition().volumes().forEach(volume -> edit.delete(VOLUMES + volume));
+            edit.delete(STATE + guest.name());
         } else {
             edit.put(GUESTS + guest.name(), new Entry(view.catalog().version(), guest));
         }

@@ -31,8 +31,31 @@ final class GuestCommands {
     /// Long enough for a host that is the last resort.
     private static final Duration ACCEPT_TIMEOUT = GuestRules.LAST_RESORT.multipliedBy(2);
 
+    private static final Duration APPLY_TIMEOUT = Duration.ofSeconds(10);
+
     private record Add(
             @Argument(NAME) String name,
+
+            @Argument("How many seconds its host may be offline before it is restarted elsewhere; at first 30.")
+            @Nullable
+            Long restartAfter,
+
+            @Argument("A definition that replaces libvirt's.") @Nullable
+            String xml,
+
+            @Argument(value = "Whether to start a new guest that is not running.", otherwise = "true")
+            boolean start,
+
+            @Argument(value = TIMEOUT, otherwise = "0") long timeout) {}
+
+    private record Create(
+            @Argument(NAME) String name,
+
+            @Argument("Its definition, whose volumes must exist.")
+            String xml,
+
+            @Argument(value = "Whether to start it.", otherwise = "true")
+            boolean start,
 
             @Argument(
                     value = "How many seconds its host may be offline before it is restarted elsewhere.",
@@ -41,8 +64,25 @@ final class GuestCommands {
 
             @Argument(value = TIMEOUT, otherwise = "0") long timeout) {}
 
+    private record ImportCheck(
+            @Argument(NAME) String name,
+
+            @Argument("The value for `guest-add`.") @Nullable
+            Long restartAfter,
+
+            @Argument(value = "Whether its disks are to be vhost-user-blk devices.", otherwise = "false")
+            boolean vhostUser) {}
+
+    private record Describe(@Argument(NAME) String name) {}
+
     private record Start(
             @Argument(NAME) String name,
+
+            @Argument(
+                    value = "Whether to give up its saved memory and its disks outside the cluster.",
+                    otherwise = "false")
+            boolean discardLocal,
+
             @Argument(value = TIMEOUT, otherwise = "0") long timeout) {}
 
     private record Stop(
@@ -71,8 +111,10 @@ final class GuestCommands {
 
     private final GuestHost host;
     private final GuestCatalog catalog;
+    private final GuestState state;
 
-    GuestCommands(GuestHost host, GuestCatalog catalog) {
+    GuestCommands(GuestHost host, GuestCatalog catalog, GuestState state) {
+        this.state = state;
         this.host = host;
         this.catalog = catalog;
     }
@@ -81,10 +123,27 @@ final class GuestCommands {
         return List.of(
                 command(
                         "add",
-                        "Makes a domain of this host's libvirt a guest, or updates its definition.",
+                        "Makes a domain of this host's libvirt a guest, or updates a guest.",
                         Add.class,
                         Add::name,
                         this::add),
+                new Command<>(
+                        "guest-import-check",
+                        "Checks that a domain of this host can be imported, and returns its UUID and the NBD socket.",
+                        ImportCheck.class,
+                        explained("import", ImportCheck::name, this::checkImport)),
+                command(
+                        "create",
+                        "Adds a guest from its XML, which libvirt need not know.",
+                        Create.class,
+                        Create::name,
+                        this::create),
+                command(
+                        "describe",
+                        "Returns a guest's XML and its volumes.",
+                        Describe.class,
+                        Describe::name,
+                        this::describe),
                 command("start", "Starts a guest, and keeps it running.", Start.class, Start::name, this::start),
                 command("stop", "Shuts a guest down, and keeps it off.", Stop.class, Stop::name, this::stop),
                 command("migrate", "Migrates a running guest.", Migrate.class, Migrate::name, this::migrate),
@@ -98,57 +157,86 @@ final class GuestCommands {
 
     private static <A extends Record> Command<A> command(
             String verb, String summary, Class<A> type, Function<A, String> name, Command.Handler<A> handler) {
-        return new Command<>("guest-" + verb, summary, type, arguments -> {
+        return new Command<>("guest-" + verb, summary, type, explained(verb, name, handler));
+    }
+
+    private static <A extends Record> Command.Handler<A> explained(
+            String verb, Function<A, String> name, Command.Handler<A> handler) {
+        return arguments -> {
             try {
                 return handler.run(arguments);
             } catch (IOException e) {
                 throw new QmpException("cannot %s the guest %s: %s"
                         .formatted(verb, Names.quote(name.apply(arguments)), e.getMessage()));
             }
-        });
+        };
     }
 
     private JsonNode add(Add request) throws IOException, InterruptedException {
-        if (request.restartAfter() < 1 || request.restartAfter() > RESTART_AFTER_MAX) {
-            throw new IOException("--restart-after must be 1 to %d seconds".formatted(RESTART_AFTER_MAX));
-        }
-        String xml;
-        try {
-            xml = LibvirtHelper.SYSTEM.describe(request.name());
-        } catch (IOException e) {
-            throw new IOException(
-                    "libvirt on %s: %s. Run this command on the host where the domain is defined"
-                            .formatted(host.name(), e.getMessage()),
-                    e);
-        }
-        DomainXml domain = DomainXml.parse(xml, host.socket(), (int) request.restartAfter());
-        Definition definition = domain.definition();
-        ClusterView view = catalog.current();
-        if (catalog.find(view, definition.name()).isEmpty()
-                && !LibvirtHelper.SYSTEM.state(definition).isActive()) {
-            requireNoClients(definition, view);
-        }
-        catalog.add(definition, host.name());
-        LibvirtHelper.SYSTEM.define(definition);
-        ObjectNode status = awaitRequested(definition.name(), request.timeout());
-        domain.warnings().forEach(status.putArray("warnings")::add);
+        Long seconds = request.restartAfter();
+        List<String> warnings = admission()
+                .add(
+                        request.name(),
+                        request.xml(),
+                        request.start(),
+                        seconds == null ? null : checkRestartAfter(seconds));
+        ObjectNode status = awaitRequested(request.name(), request.timeout());
+        warnings.forEach(status.putArray("warnings")::add);
         return status;
     }
 
-    /// Keeps a domain that runs on another host from being fenced and destroyed.
-    private void requireNoClients(Definition definition, ClusterView view) throws IOException, InterruptedException {
-        for (String volume : definition.volumes()) {
-            boolean unclaimed = view.catalog().volumes().containsKey(volume)
-                    && view.catalog().guestOf(volume).isEmpty();
-            if (unclaimed && host.volumes().clients(volume) > 0) {
-                throw new IOException(("it is not running on %s, but the volume %s has clients. Disconnect them, or run"
-                                + " this command on the host where the domain is running")
-                        .formatted(host.name(), volume));
-            }
+    private GuestAdmission admission() {
+        return new GuestAdmission(host, catalog, state, LibvirtHelper.SYSTEM);
+    }
+
+    private JsonNode checkImport(ImportCheck request) throws IOException, InterruptedException {
+        if (request.restartAfter() != null) {
+            int _ = checkRestartAfter(request.restartAfter());
         }
+        return Json.object()
+                .put("uuid", admission().checkImport(request.name(), request.vhostUser()))
+                .put("socket", host.socket().toString());
+    }
+
+    private static int checkRestartAfter(long seconds) throws IOException {
+        if (seconds < 1 || seconds > RESTART_AFTER_MAX) {
+            throw new IOException("--restart-after must be 1 to %d seconds".formatted(RESTART_AFTER_MAX));
+        }
+        return (int) seconds;
+    }
+
+    private GuestDefinitions definitions() throws IOException {
+        return new GuestDefinitions(catalog.store(), host.name(), host.socket());
+    }
+
+    private JsonNode create(Create request) throws IOException, InterruptedException {
+        if (!state.parse(request.xml()).name().equals(request.name())) {
+            throw new IOException("its XML has another name");
+        }
+        definitions().add(request.xml(), request.start(), checkRestartAfter(request.restartAfter()));
+        return awaitRequested(request.name(), request.timeout());
+    }
+
+    private JsonNode describe(Describe request) throws IOException, InterruptedException {
+        ClusterView view = catalog.current();
+        GuestCatalog.Entry _ = catalog.require(view, request.name());
+        return RecordJson.tree(definitions().read(view, request.name()).orElseThrow());
     }
 
     private JsonNode start(Start request) throws IOException, InterruptedException {
+        // The start may go to another host, and a script may just have run `virsh`.
+        if (state.own(catalog.current(), request.name())
+                .filter(it -> it.phase() == Phase.OFF)
+                .isPresent()) {
+            try {
+                state.syncDefinition(request.name());
+            } catch (IOException _) {
+                // The status has the cause, and another host may be able to start the guest.
+            }
+        }
+        if (request.discardLocal()) {
+            definitions().discardLocalState(request.name());
+        }
         catalog.change(request.name(), (guest, view) -> {
             if (ShutdownRecord.of(view.catalog()).isPresent()) {
                 throw new IOException("the cluster is shutting down; run `lockstep cluster shutdown --cancel` first");
@@ -245,6 +333,10 @@ final class GuestCommands {
                                         ? "no other host is"
                                         : "there is no host %s that is".formatted(Names.quote(to))));
             }
+            String obstacle = Obstacles.of(view, guest).against(request.to(), hosts.up());
+            if (!obstacle.isEmpty()) {
+                throw new IOException(obstacle);
+            }
             return guest.migrationRequested(to);
         });
         if (request.timeout() > 0 && !to.equals(source)) {
@@ -264,6 +356,8 @@ final class GuestCommands {
         if (!await(name, ended, Duration.ofSeconds(seconds).minusNanos(System.nanoTime() - begin))) {
             throw pending(status(name), seconds);
         }
+        // Changes through the destination's libvirt count only once it has received the stored definition.
+        boolean _ = await(name, this::isApplied, APPLY_TIMEOUT);
         Guest guest = catalog.require(catalog.store().view(), name).guest();
         if (guest.phase() != Phase.RUNNING) {
             throw new IOException("it has stopped or lost its host meanwhile; see `lockstep guest list`");
@@ -276,6 +370,14 @@ final class GuestCommands {
                                     : guest.error(),
                             source));
         }
+    }
+
+    private boolean isApplied(Guest guest) {
+        ClusterView view = catalog.store().view();
+        return !Feature.GUEST_STATE.isOn(view, guest.host())
+                || GuestCatalog.localState(view, guest.name())
+                        .orElse(LocalState.NONE)
+                        .isAppliedOn(guest.host());
     }
 
     private JsonNode remove(Remove request) throws IOException, InterruptedException {

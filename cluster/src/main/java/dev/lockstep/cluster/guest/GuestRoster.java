@@ -17,6 +17,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
@@ -26,6 +27,9 @@ final class GuestRoster {
     private final Map<String, Guest> guests = new HashMap<>();
     private final Map<String, GuestPolicy> policies = new HashMap<>();
     private final Optional<ShutdownRecord> shutdown;
+
+    /// Filled on demand.
+    private final Map<String, Obstacles> obstacles = new ConcurrentHashMap<>();
 
     /// The guests that have a start order, should run and have not failed to start, in that order.
     private final List<Guest> ordered;
@@ -127,7 +131,7 @@ final class GuestRoster {
                                 : rank(guest) < lastRunning ? Shutdown.WAIT : Shutdown.SHUT_DOWN)
                         .orElse(Shutdown.NONE),
                 hostAnswers,
-                Set.of(),
+                obstacles(guest).hosts().keySet(),
                 rivals.stream().flatMap(it -> it.writers().stream()).collect(Collectors.toSet()),
                 rivals.stream()
                         .anyMatch(it -> it.phase() == Phase.RUNNING
@@ -135,6 +139,10 @@ final class GuestRoster {
                                 && it.destination().isEmpty()
                                 && it.name().compareTo(guest.name()) < 0),
                 missingReplicas(guest));
+    }
+
+    private Obstacles obstacles(Guest guest) {
+        return obstacles.computeIfAbsent(guest.name(), _ -> Obstacles.of(view, guest));
     }
 
     private Map<String, Integer> missingReplicas(Guest guest) {
@@ -154,7 +162,7 @@ final class GuestRoster {
 
     /// Returns a guest's status, with its policy and with what the policy causes.
     GuestStatus status(Guest guest) {
-        List<String> notes = new ArrayList<>();
+        List<String> notes = new ArrayList<>(obstacles(guest).notes());
         if (guest.phase() == Phase.STARTING && guest.request() == Request.RUNNING && shutdown.isEmpty()) {
             predecessors(guest).stream()
                     .filter(it -> !isRunning(it))

@@ -43,6 +43,8 @@ public final class GuestService implements AutoCloseable {
 
     private final GuestHost host;
     private final GuestCatalog catalog;
+    private final GuestState state;
+    private final GuestFollower follower;
     private final GuestAgent agent;
     private final Signal wake = new Signal();
     private final AtomicBoolean changed = new AtomicBoolean();
@@ -69,7 +71,9 @@ public final class GuestService implements AutoCloseable {
     public GuestService(GuestHost host, CatalogStore store) {
         this.host = host;
         catalog = new GuestCatalog(store);
-        agent = new GuestAgent(host, catalog);
+        state = new GuestState(host, catalog, LibvirtHelper.SYSTEM);
+        follower = new GuestFollower(host, catalog, state, LibvirtHelper.SYSTEM, this::wakeUp);
+        agent = new GuestAgent(host, catalog, state);
         thread = Thread.ofVirtual().name("guests").unstarted(this::run);
     }
 
@@ -81,7 +85,7 @@ public final class GuestService implements AutoCloseable {
 
     /// Returns the commands for the host's monitor.
     public List<Command<?>> commands() {
-        List<Command<?>> commands = new ArrayList<>(new GuestCommands(host, catalog).commands());
+        List<Command<?>> commands = new ArrayList<>(new GuestCommands(host, catalog, state).commands());
         commands.add(PolicyCommand.create(catalog));
         commands.addAll(new DiskResize(host, catalog).commands());
         commands.add(Command.query(
@@ -151,11 +155,13 @@ public final class GuestService implements AutoCloseable {
             ClusterView view = catalog.store().view();
             List<Entry> entries = catalog.list(view);
             superviseVolumes(entries);
+            follower.check(view);
             if (view.isCurrent()) {
                 GuestRules.Hosts hosts = GuestCatalog.hosts(view, host.name());
                 GuestRoster roster = catalog.roster(view);
                 probes.keySet().removeAll(hosts.up());
                 entries.forEach(entry -> check(entry, hosts, roster));
+                catalog.released(view).forEach(this::release);
             } else {
                 guests.values().forEach(tasks -> tasks.timer().reset());
                 entries.forEach(entry -> checkWithoutCatalog(entry.guest()));
@@ -169,13 +175,29 @@ public final class GuestService implements AutoCloseable {
             if (watcher == null && !entries.isEmpty()) {
                 watcher = Thread.ofVirtual().name("guest-events").start(this::watch);
             }
-            boolean _ = wake.await(() -> closed || changed.get(), entries.isEmpty() ? Long.MAX_VALUE : TICK.toNanos());
+            boolean _ = wake.await(
+                    () -> closed || changed.get(),
+                    entries.isEmpty() && catalog.released(view).isEmpty() ? Long.MAX_VALUE : TICK.toNanos());
         }
         if (watcher != null) {
             watcher.interrupt();
         }
         guests.values().forEach(tasks -> tasks.steps().interrupt());
         fences.values().forEach(PacedTask::interrupt);
+        follower.close();
+    }
+
+    private PacedTask fence(String volume) {
+        return fences.computeIfAbsent(volume, _ -> new PacedTask("cannot fence the volume " + volume, this::wakeUp));
+    }
+
+    private void release(String volume) {
+        if (host.volumes().writers(volume).isPresent()) {
+            fence(volume).offer(Set.of(), () -> {
+                state.release(volume);
+                return true;
+            });
+        }
     }
 
     private void superviseVolumes(List<Entry> entries) {
@@ -224,11 +246,10 @@ public final class GuestService implements AutoCloseable {
                     .writers(volume)
                     .filter(it -> !confirmed || !it.equals(guest.writers()))
                     .isPresent()) {
-                fences.computeIfAbsent(volume, _ -> new PacedTask("cannot fence the volume " + volume, this::wakeUp))
-                        .offer(guest.writers(), () -> {
-                            agent.fence(guest.name(), volume);
-                            return true;
-                        });
+                fence(volume).offer(guest.writers(), () -> {
+                    agent.fence(guest.name(), volume);
+                    return true;
+                });
             }
         }
         Tasks tasks = tasks(guest);

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.guest;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.BufferedReader;
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.InputStreamReader;
@@ -11,11 +12,14 @@ import java.net.UnixDomainSocketAddress;
 import java.nio.channels.Channels;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Path;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
+import java.util.zip.GZIPInputStream;
 
 /// The client of `packaging/hooks/guest-helper`, which describes the protocol and limits the time of each
 /// request. Thread-safe; an interrupt ends a call.
@@ -34,16 +38,86 @@ record LibvirtHelper(Path socket) {
         return call("describe " + name, "");
     }
 
+    /// A domain in this host's libvirt.
+    ///
+    /// @param boot the ID of this boot of the host
+    /// @param saved whether it has a memory image from `virsh managedsave`
+    /// @param next its XML for the next start; empty if it is not persistent
+    /// @param live the XML of its instance, or again that for the next start
+    record Inspection(String boot, boolean saved, String next, String live) {}
+
+    Inspection inspect(String uuid) throws IOException {
+        String[] parts = call("inspect " + uuid, "").split("\f", -1);
+        if (parts.length != 5) {
+            throw new IOException("the helper's reply is invalid");
+        }
+        return new Inspection(parts[0].strip(), !parts[1].isBlank(), parts[2].strip(), parts[3].strip());
+    }
+
     /// Makes a domain persistent, and disables libvirt's autostart for it.
-    void define(Definition guest) throws IOException {
-        String _ = call("define " + guest.uuid(), guest.xml());
+    void define(String uuid, String xml) throws IOException {
+        String _ = call("define " + uuid, xml);
+    }
+
+    /// Returns the permanent state of a domain's TPM; empty if there is none.
+    byte[] readTpm(String uuid, String version) throws IOException {
+        return unpack(call("read-tpm " + uuid, version + "\n"));
+    }
+
+    /// Replaces the permanent state of the TPM of a domain that is not running.
+    void writeTpm(String uuid, String version, byte[] state) throws IOException {
+        String _ = call(
+                "write-tpm " + uuid,
+                "%s %d\n%s\n"
+                        .formatted(version, state.length, Base64.getEncoder().encodeToString(state)));
+    }
+
+    /// Returns a file of UEFI variables; empty if it is missing, or if the domain is running without it.
+    byte[] readNvram(String uuid, String path) throws IOException {
+        return unpack(call("read-nvram " + uuid, path + "\n"));
+    }
+
+    private static byte[] unpack(String reply) throws IOException {
+        if (reply.isEmpty()) {
+            return new byte[0];
+        }
+        try (InputStream input =
+                new GZIPInputStream(Base64.getMimeDecoder().wrap(new ByteArrayInputStream(reply.getBytes(UTF_8))))) {
+            byte[] content = input.readNBytes(FirmwareVolumes.NVRAM_FILE_BYTES_MAX);
+            if (input.read() >= 0) {
+                throw new IOException("the firmware's file is larger than %d MiB".formatted(content.length >> 20));
+            }
+            return content;
+        }
+    }
+
+    /// Returns those of some [DomainXml#needs] that this host does not meet.
+    Set<String> missing(Set<String> needs) throws IOException {
+        return Set.copyOf(
+                call("missing", String.join("\n", needs) + "\n").lines().toList());
+    }
+
+    /// Runs the listeners at once, and after each change of a domain's XML or of its firmware files. It ends only
+    /// with an exception.
+    void follow(Definition guest, Runnable onDefinition, Runnable onFirmware) throws IOException {
+        try (SocketChannel channel = connect("follow %s\n%s\n".formatted(guest.uuid(), guest.name()))) {
+            BufferedReader lines = new BufferedReader(new InputStreamReader(Channels.newInputStream(channel), UTF_8));
+            while (true) {
+                switch (lines.readLine()) {
+                    case "definition" -> onDefinition.run();
+                    case "firmware" -> onFirmware.run();
+                    case null -> throw new IOException("the helper has closed the connection");
+                    case String error -> throw new IOException(error);
+                }
+            }
+        }
     }
 
     Instance state(Definition guest) throws IOException {
         return Instance.parse(call("state " + guest.uuid(), ""));
     }
 
-    /// Runs `start`, `shutdown`, `destroy`, `resume` or `discard`.
+    /// Runs `start`, `shutdown`, `destroy`, `resume`, `forget` or `discard`.
     void run(String verb, Definition guest) throws IOException {
         String _ = call(verb + " " + guest.uuid(), "");
     }

@@ -1,28 +1,37 @@
 package dev.lockstep.cluster.guest;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 
 class DomainXmlTest {
     private static final Path SOCKET = Path.of("/run/a'&<b/cluster.sock");
-    private static final String FILE = "<disk type='file'><source file='/a.raw'/><target dev='vdb'/>%s</disk>";
+    private static final String UUID = "6f1d3b0a-52c4-4e0b-9a57-0c1d2e3f4a5b";
+    private static final String FILE =
+            "<disk type='file'><driver type='qcow2' io='native'/><source file='/a'/><target dev='vdb' bus='virtio'/>%s</disk>";
+    private static final String TPM = "<tpm><backend type='emulator' version='2.0'/></tpm>";
 
     private static DomainXml parse(String devices) throws IOException {
         return DomainXml.parse("""
-            <domain><name>a&lt;b&amp;</name><uuid>u</uuid><memory unit='KiB'>2048</memory><devices>%s</devices></domain>
-            """.formatted(devices), SOCKET, 30);
+            <domain type='kvm'><name>a&lt;b&amp;</name><uuid>%s</uuid><memory unit='KiB'>2048</memory>
+            <os><type machine='q35'>hvm</type><loader>/CODE.fd</loader><nvram template='/VARS.fd'>/vm_VARS.fd</nvram></os>
+            <devices>%s</devices></domain>""".formatted(UUID, devices), SOCKET);
     }
 
     private static String rejection(String devices) {
         return String.valueOf(
-                assertThrows(IOException.class, () -> parse(devices)).getMessage());
+                assertThrows(IOException.class, () -> parse(devices).requireProtected())
+                        .getMessage());
     }
 
     /// Returns the disk that the error message advises.
@@ -31,13 +40,23 @@ class DomainXmlTest {
         return message.substring(message.indexOf("<disk"));
     }
 
+    /// Returns a domain whose state is in four volumes.
+    private static DomainXml imported(String devices) throws IOException {
+        DomainXml domain = parse(volume() + FILE.formatted("") + TPM + devices);
+        domain.localDisks().getFirst().moveTo("b");
+        domain.nvram().orElseThrow().moveTo("n");
+        domain.setTpmVolume("t");
+        return DomainXml.parse(domain.text(), SOCKET);
+    }
+
     @Test
     void the_advised_disk_is_accepted() throws IOException {
         DomainXml domain = parse(volume() + "<disk device='cdrom'><readonly/></disk>");
-        assertEquals("a<b&", domain.definition().name());
-        assertEquals(Set.of("NAME"), domain.definition().volumes());
-        assertEquals(2 << 20, domain.definition().memoryBytes());
-        assertEquals(List.of(), domain.warnings());
+        domain.requireProtected();
+        assertEquals("a<b&", domain.name());
+        assertEquals(Set.of("VOLUME"), domain.volumes());
+        assertEquals(2 << 20, domain.memoryBytes());
+        assertFalse(domain.addOutageSettings());
     }
 
     @Test
@@ -47,20 +66,74 @@ class DomainXmlTest {
     }
 
     @Test
-    void state_that_stays_on_one_host_is_reported() throws IOException {
-        String devices = volume().replace("<reconnect delay='60'/>", "") + FILE.formatted("<readonly/>") + "<tpm/>";
+    void missing_outage_settings_are_added_and_a_chosen_policy_is_kept() throws IOException {
+        DomainXml domain = parse(volume().replaceAll("<reconnect[^>]*>| rerror_policy=\"stop\"", "")
+                .replace("stop", "report"));
+        assertTrue(domain.addOutageSettings());
+        assertTrue(domain.text().contains("<reconnect delay=\"60\"/>"));
+        assertFalse(domain.text().contains("stop"));
+    }
+
+    @Test
+    void firmware_state_is_reported_until_it_has_volumes() throws IOException {
+        assertEquals(2, parse(volume() + TPM).warnings().size());
+        DomainXml domain = imported("");
+        assertEquals(List.of(), domain.warnings());
+        assertEquals(Set.of("VOLUME", "b", "n", "t"), domain.volumes());
+        assertFalse(domain.text().matches("(?s).*(VARS|qcow2|native).*"), domain.text());
+    }
+
+    @Test
+    void an_overlay_is_local_and_its_volume_stays_fenced() throws IOException {
+        String backing = volume().replace("<disk", "<backingStore").replace("</disk", "</backingStore");
+        DomainXml domain = parse(FILE.formatted(backing) + FILE.formatted("").replace("vdb", "vdc"));
+        assertEquals(2, domain.localDisks().size());
+        assertEquals(Set.of("VOLUME"), domain.volumes());
+
+        domain.dropLocalDisks();
         assertEquals(
-                List.of(
-                        "the disk vda fails when the service restarts; add <reconnect delay='60'/> to its <source>",
-                        "the source of the read-only disk vdb must exist on every host",
-                        "the state of <tpm> stays on its host, and is not replicated"),
-                parse(devices).warnings());
+                List.of("vdb " + Optional.of("VOLUME")),
+                domain.writableDisks().stream()
+                        .map(it -> it.target() + " " + it.volume())
+                        .toList());
+    }
+
+    @Test
+    void a_copy_has_its_own_volumes_and_optionally_its_own_identity() throws IOException {
+        DomainXml original = imported("<interface><mac address='52:54:00:00:00:01'/></interface>");
+        original.disk("vdb").orElseThrow().useVhostUser();
+        Map<String, String> names = Map.of("VOLUME", "b", "b", "b2", "n", "n2", "t", "t2");
+        DomainXml copy = DomainXml.parse(GuestDefinitions.copy(original.text(), SOCKET, "copy", names, true), SOCKET);
+        assertEquals("copy", copy.name());
+        assertEquals(Set.copyOf(names.values()), copy.volumes());
+        assertNotEquals(UUID, copy.uuid());
+        assertTrue(copy.text().matches("(?s).*\"52:54:00(?!:00:00:01)(:[0-9a-f]{2}){3}\".*"), copy.text());
+
+        String same = GuestDefinitions.copy(original.text(), SOCKET, "copy", names, false);
+        assertTrue(same.contains(UUID) && same.contains("52:54:00:00:00:01"));
+        assertThrows(IOException.class, () -> GuestDefinitions.copy(same, SOCKET, "../a", names, false));
+    }
+
+    @Test
+    void it_lists_what_a_host_needs() throws IOException {
+        String optional = FILE.formatted("<readonly/>").replace("'/a'", "'/b' startupPolicy='optional'");
+        String networks = "<interface><source network='lan'/></interface><interface><source bridge='br0'/></interface>";
+        assertEquals(
+                Set.of(
+                        "file /a",
+                        "file /CODE.fd",
+                        "file /dev/kvm",
+                        "network lan",
+                        "interface br0",
+                        "machine q35",
+                        "program swtpm"),
+                imported(FILE.formatted("<readonly/>") + optional + networks).needs());
     }
 
     @Test
     void a_document_type_is_rejected() {
         IOException e = assertThrows(
-                IOException.class, () -> DomainXml.parse("<!DOCTYPE d [<!ENTITY e 'e'>]><domain/>", SOCKET, 30));
+                IOException.class, () -> DomainXml.parse("<!DOCTYPE d [<!ENTITY e 'e'>]><domain/>", SOCKET));
         assertTrue(String.valueOf(e.getMessage()).startsWith("its XML is invalid"), e.getMessage());
     }
 }

@@ -1,0 +1,341 @@
+package dev.lockstep.cli.cluster;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.guest.DomainDisk;
+import dev.lockstep.cluster.guest.DomainXml;
+import dev.lockstep.cluster.guest.FirmwareVolumes;
+import dev.lockstep.image.OpenImage;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.function.Consumer;
+import java.util.stream.Collectors;
+
+/// Moves one domain's state into volumes. One thread runs it once.
+///
+/// The domain works after every step. libvirt switches each disk of an instance together with its definition. All
+/// else takes effect with the new definition, in one step. Until a volume is in use, the domain's metadata lists it,
+/// so that the next import can delete it.
+final class GuestImport {
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(500);
+    private static final Duration DELETE_TIMEOUT = Duration.ofSeconds(10);
+
+    /// Leaves room in a volume's name for a disk's target and a number.
+    private static final int PREFIX_CHARS_MAX = 20;
+
+    /// Stores the new definition.
+    interface Commit {
+        JsonNode run(String xml) throws IOException, InterruptedException;
+    }
+
+    private final ClusterClient client;
+    private final Virsh virsh;
+    private final int replicas;
+    private final Consumer<String> progress;
+
+    /// The volumes that this import has created and that are not in use yet, each as `NAME:ID`.
+    private final Set<String> unused = new TreeSet<>();
+
+    /// The images that no instance uses, by target. Their locks keep the domain from starting on them.
+    private final Map<String, OpenImage> images = new LinkedHashMap<>();
+
+    private final List<String> originals = new ArrayList<>();
+    private String prefix = "";
+
+    /// @param replicas 0 for the default
+    GuestImport(ClusterClient client, Virsh virsh, int replicas, Consumer<String> progress) {
+        this.client = client;
+        this.virsh = virsh;
+        this.replicas = replicas;
+        this.progress = progress;
+    }
+
+    /// Returns the result of `commit`.
+    JsonNode run(boolean vhostUser, Commit commit) throws IOException, InterruptedException {
+        removeUnused();
+        try {
+            String xml = copy(vhostUser);
+            JsonNode status = commit.run(xml);
+            if (!originals.isEmpty()) {
+                progress.accept("these originals are kept, and are no longer updated: " + String.join(", ", originals));
+            }
+            return status;
+        } catch (IOException e) {
+            try {
+                removeUnused();
+            } catch (IOException suppressed) {
+                e.addSuppressed(suppressed);
+            }
+            throw e;
+        } finally {
+            for (OpenImage image : images.values()) {
+                image.close();
+            }
+        }
+    }
+
+    /// Copies all state, and returns the new definition.
+    private String copy(boolean vhostUser) throws IOException, InterruptedException {
+        DomainXml live = virsh.live();
+        DomainXml before = virsh.next();
+        String name = before.name().replaceAll("[^A-Za-z0-9._-]", "-").replaceFirst("^(?![A-Za-z])", "vm");
+        prefix = name.substring(0, Math.min(name.length(), PREFIX_CHARS_MAX));
+        List<DomainDisk> attached = live.isActive() ? live.localDisks() : List.of();
+        check(before, attached, vhostUser);
+        for (DomainDisk disk : before.localDisks()) {
+            if (attached.stream().noneMatch(it -> it.target().equals(disk.target()))) {
+                if (disk.path().isEmpty()) {
+                    throw new IOException("its disk %s is not a file or a block device; start the domain first"
+                            .formatted(disk.target()));
+                }
+                images.put(disk.target(), ImportSource.open(disk.path(), disk.format()));
+            }
+        }
+        Optional<Path> variables = nvramFile(before, live.isActive());
+
+        for (DomainDisk disk : attached) {
+            copyAttached(disk);
+        }
+        Map<String, String> volumes = new HashMap<>();
+        for (Map.Entry<String, OpenImage> image : images.entrySet()) {
+            Gate source = image.getValue().connect(true);
+            volumes.put(
+                    image.getKey(),
+                    create(image.getKey(), source, Math.ceilDiv(source.size(), SECTOR_BYTES) * SECTOR_BYTES));
+        }
+
+        DomainXml next = virsh.next();
+        List<String> _ = next.takeImportVolumes();
+        for (DomainDisk disk : next.localDisks()) {
+            String volume = volumes.get(disk.target());
+            if (volume == null
+                    || before.disk(disk.target())
+                            .filter(it -> it.source().equals(disk.source()))
+                            .isEmpty()) {
+                throw new IOException(
+                        "its disk %s has changed meanwhile; run the command again".formatted(disk.target()));
+            }
+            originals.add(disk.path());
+            disk.moveTo(volume);
+        }
+        if (variables.isPresent()) {
+            copyNvram(next.nvram().orElseThrow(), variables.get());
+        }
+        if (next.tpmVersion().isPresent() && next.tpmVolume().isEmpty()) {
+            // The service fills it.
+            next.setTpmVolume(note(client.create(freeName("tpm"), FirmwareVolumes.TPM_VOLUME_BYTES, replicas)));
+        }
+        if (vhostUser) {
+            next.useVhostUser();
+        }
+        if (virsh.live().isActive() != live.isActive()) {
+            throw new IOException("it was started or stopped meanwhile; run the command again");
+        }
+        return next.text();
+    }
+
+    private static void check(DomainXml next, List<DomainDisk> attached, boolean vhostUser) throws IOException {
+        for (DomainDisk disk : attached) {
+            if (disk.hasMirror()) {
+                throw new IOException("its disk %s has a block job; wait for its end".formatted(disk.target()));
+            }
+            if (next.disk(disk.target())
+                    .filter(it -> !it.source().equals(disk.source()))
+                    .isPresent()) {
+                throw new IOException("its disk %s has another source from its next start; stop it, and start it first"
+                        .formatted(disk.target()));
+            }
+        }
+        List<DomainDisk> disks = new ArrayList<>(attached);
+        disks.addAll(next.writableDisks());
+        for (DomainDisk disk : disks) {
+            Optional<String> obstacle = disk.importObstacle()
+                    .filter(_ -> disk.volume().isEmpty())
+                    .or(() -> disk.vhostUserObstacle().filter(_ -> vhostUser));
+            if (obstacle.isPresent()) {
+                throw new IOException(
+                        "its disk %s cannot be moved, because %s".formatted(disk.target(), obstacle.get()));
+            }
+        }
+        if (next.writableDisks().isEmpty()) {
+            throw new IOException("it has no writable disk, so it cannot be fenced; attach one");
+        }
+    }
+
+    /// Returns the file that has the UEFI variables, or their template; empty if there are none outside the cluster.
+    private static Optional<Path> nvramFile(DomainXml next, boolean active) throws IOException {
+        DomainDisk nvram = next.nvram().filter(it -> it.volume().isEmpty()).orElse(null);
+        if (nvram == null) {
+            return Optional.empty();
+        }
+        Path file = Path.of(Files.exists(Path.of(nvram.path())) ? nvram.path() : nvram.template());
+        if (!Files.isRegularFile(file) || !nvram.format().equals("raw")) {
+            throw new IOException("its <nvram> is not a raw file; convert it with `qemu-img convert` and `virsh edit`");
+        }
+        if (active && Files.size(file) > FirmwareVolumes.NVRAM_FILE_BYTES_MAX) {
+            throw new IOException("its UEFI variables are too large to be copied while it runs; shut it down first");
+        }
+        return Optional.of(file);
+    }
+
+    private void copyNvram(DomainDisk nvram, Path file) throws IOException, InterruptedException {
+        // A running QEMU has the file locked.
+        Path copy = Files.createTempFile("lockstep-nvram", "");
+        try {
+            Files.write(copy, Files.readAllBytes(file));
+            try (OpenImage image = ImportSource.open(copy.toString(), "raw")) {
+                nvram.moveTo(create("nvram", image.connect(true), Files.size(copy)));
+            }
+        } finally {
+            Files.delete(copy);
+        }
+    }
+
+    private String create(String target, Gate source, long bytes) throws IOException, InterruptedException {
+        String name = freeName(target);
+        progress.accept("copying %s to the volume %s".formatted(target, name));
+        Consumer<String> lines = line -> progress.accept(target + ": " + line);
+        return note(client.create(name, bytes, replicas, export -> ImageCopy.run(source, target, export, lines)));
+    }
+
+    /// Copies a disk of the instance with a block job, and switches the instance and the definition to the volume.
+    private void copyAttached(DomainDisk disk) throws IOException, InterruptedException {
+        String target = disk.target();
+        long bytes = Virsh.number(virsh.run("domblkinfo", target), "Capacity");
+        VolumeStatus created = client.create(freeName(target), bytes, replicas);
+        String volume = note(created);
+        progress.accept("copying %s to the volume %s".formatted(target, volume));
+        if (!disk.discards()) {
+            progress.accept(("warning: %s lacks discard='unmap', so QEMU also writes its free space. Run fstrim in the"
+                            + " guest after its next start")
+                    .formatted(target));
+        }
+        Thread abort = Thread.ofPlatform().unstarted(() -> abortOnExit(target));
+        Runtime.getRuntime().addShutdownHook(abort);
+        try {
+            String xml = DomainDisk.xml(target, volume, virsh.socket());
+            String _ = virsh.runWithInput(
+                    xml, "blockcopy", target, "--xml", "/dev/stdin", "--reuse-external", "--transient-job");
+            while (!isMirrorReady(target, volume)) {
+                String job = virsh.run("blockjob", target, "--raw");
+                progress.accept("%s: copied %s"
+                        .formatted(
+                                target,
+                                StatusText.percent(Virsh.number(job, "cur"), Math.max(1, Virsh.number(job, "end")))));
+                Thread.sleep(POLL_INTERVAL);
+            }
+            String _ = virsh.run("blockjob", target, "--pivot");
+        } finally {
+            try {
+                boolean _ = Runtime.getRuntime().removeShutdownHook(abort);
+            } catch (IllegalStateException _) {
+                // The hook is running.
+            }
+        }
+        if (!virsh.live().mentions(volume)) {
+            throw new IOException(copyFailure(target));
+        }
+        unused.remove(volume + ":" + created.id());
+        storeUnused();
+        originals.add(disk.path().isEmpty() ? "the source of " + target : disk.path());
+    }
+
+    private boolean isMirrorReady(String target, String volume) throws IOException, InterruptedException {
+        return virsh.live()
+                .disk(target)
+                .filter(it -> it.mirrorVolume().equals(Optional.of(volume)))
+                .orElseThrow(() -> new IOException(copyFailure(target)))
+                .isMirrorReady();
+    }
+
+    private static String copyFailure(String target) {
+        return ("the copy of its disk %s has failed or was cancelled, and the domain keeps its original. Check `lockstep"
+                        + " cluster status` and the domain's state, and run the command again")
+                .formatted(target);
+    }
+
+    private void abortOnExit(String target) {
+        try {
+            String _ = virsh.run("blockjob", target, "--abort");
+        } catch (IOException | InterruptedException _) {
+            // The job has ended, or the next import ends it.
+        }
+    }
+
+    private String freeName(String target) throws IOException, InterruptedException {
+        Set<String> taken =
+                client.status().volumes().stream().map(VolumeStatus::name).collect(Collectors.toSet());
+        String name = prefix + "-" + target;
+        for (int number = 2; taken.contains(name); number++) {
+            name = "%s-%s-%d".formatted(prefix, target, number);
+        }
+        return name;
+    }
+
+    /// Lists a new volume as unused, and returns its name.
+    private String note(VolumeStatus volume) throws IOException, InterruptedException {
+        unused.add(volume.name() + ":" + volume.id());
+        storeUnused();
+        return volume.name();
+    }
+
+    private void storeUnused() throws IOException, InterruptedException {
+        String list = "<import uuid='%s' volumes='%s'/>".formatted(virsh.uuid(), String.join(" ", unused));
+        String _ = unused.isEmpty()
+                ? virsh.run("metadata", DomainXml.IMPORT_NAMESPACE, "--config", "--remove")
+                : virsh.run(
+                        "metadata",
+                        DomainXml.IMPORT_NAMESPACE,
+                        "--config",
+                        "--key",
+                        DomainXml.IMPORT_PREFIX,
+                        "--set",
+                        list);
+    }
+
+    /// Ends the block jobs of an import that did not complete, and deletes its volumes that are not in use.
+    private void removeUnused() throws IOException, InterruptedException {
+        List<String> listed = virsh.next().takeImportVolumes();
+        if (listed.isEmpty()) {
+            return;
+        }
+        for (VolumeStatus volume : client.status().volumes()) {
+            String name = volume.name();
+            if (listed.contains(name + ":" + volume.id()) && volume.guest() == null) {
+                for (DomainDisk disk : virsh.live().writableDisks()) {
+                    if (disk.mirrorVolume().equals(Optional.of(name))) {
+                        String _ = virsh.run("blockjob", disk.target(), "--abort");
+                    }
+                }
+                if (!virsh.live().mentions(name) && !virsh.next().mentions(name)) {
+                    delete(name);
+                }
+            }
+        }
+        unused.clear();
+        storeUnused();
+    }
+
+    private void delete(String volume) throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + DELETE_TIMEOUT.toNanos();
+        while (client.volume(volume).clients() > 0 && System.nanoTime() - deadline < 0) {
+            Thread.sleep(POLL_INTERVAL);
+        }
+        client.delete(volume);
+        progress.accept("deleted the unused volume " + volume);
+    }
+}

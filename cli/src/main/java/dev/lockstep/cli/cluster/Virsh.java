@@ -1,0 +1,65 @@
+package dev.lockstep.cli.cluster;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import dev.lockstep.cluster.guest.DomainXml;
+import java.io.IOException;
+import java.io.OutputStream;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/// Runs `virsh` for one domain of this host's libvirt. Needs root.
+///
+/// @param socket the NBD socket of the cluster
+record Virsh(String uuid, Path socket) {
+    private static final String TIMEOUT_SECONDS = "120";
+
+    /// The exit status of `timeout` when the time is up.
+    private static final int TIMED_OUT = 124;
+
+    /// Returns the XML of the instance, or that for the next start if the domain is not running.
+    DomainXml live() throws IOException, InterruptedException {
+        return DomainXml.parse(run("dumpxml"), socket);
+    }
+
+    /// Returns the XML for the next start.
+    DomainXml next() throws IOException, InterruptedException {
+        return DomainXml.parse(run("dumpxml", "--inactive", "--security-info", "--migratable"), socket);
+    }
+
+    /// Returns the number that follows a label in a command's output; 0 if there is none.
+    static long number(String output, String label) {
+        Matcher found = Pattern.compile("\\b" + label + "[=:] *([0-9]{1,18})").matcher(output);
+        return found.find() ? Long.parseLong(found.group(1)) : 0;
+    }
+
+    String run(String command, String... arguments) throws IOException, InterruptedException {
+        return runWithInput("", command, arguments);
+    }
+
+    /// Runs a command that reads `/dev/stdin`.
+    String runWithInput(String input, String command, String... arguments) throws IOException, InterruptedException {
+        List<String> words = new ArrayList<>(
+                List.of("timeout", TIMEOUT_SECONDS, "virsh", "-q", "-c", "qemu:///system", command, uuid));
+        words.addAll(List.of(arguments));
+        ProcessBuilder builder = new ProcessBuilder(words);
+        builder.environment().put("LC_ALL", "C.UTF-8");
+        builder.environment().remove("LANGUAGE");
+        Process process = builder.start();
+        try (OutputStream stdin = process.getOutputStream()) {
+            stdin.write(input.getBytes(UTF_8));
+        }
+        String output = new String(process.getInputStream().readAllBytes(), UTF_8);
+        String errors = new String(process.getErrorStream().readAllBytes(), UTF_8);
+        int status = process.waitFor();
+        if (status != 0) {
+            String cause = errors.strip().replaceAll("(?m)^error: ", "").replace("\n", "; ");
+            throw new IOException(
+                    "`virsh %s` failed: %s".formatted(command, status == TIMED_OUT ? "timed out" : cause));
+        }
+        return output;
+    }
+}

@@ -1,0 +1,152 @@
+package dev.lockstep.cluster.guest;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.guest.LibvirtHelper.Inspection;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import org.jspecify.annotations.Nullable;
+
+/// Carries out `guest-add` for a domain of this host's libvirt.
+record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state, LibvirtHelper libvirt) {
+    /// Makes a domain a guest, or updates a guest. Returns the warnings.
+    ///
+    /// @param xml the definition that replaces libvirt's; null to keep that
+    /// @param start whether to start a new guest that is not running
+    /// @param restartAfterSeconds null to keep the guest's, or for the default
+    List<String> add(String name, @Nullable String xml, boolean start, @Nullable Integer restartAfterSeconds)
+            throws IOException, InterruptedException {
+        Optional<Guest> known = catalog.find(catalog.current(), name).map(GuestCatalog.Entry::guest);
+        List<String> warnings = new ArrayList<>();
+        if (known.isEmpty() || xml != null) {
+            store(describe(name), xml, start, restartAfterSeconds);
+        } else if (!known.get().host().equals(host.name())) {
+            warnings.add("its definition follows libvirt on %s, and not on this host"
+                    .formatted(known.get().host()));
+        } else {
+            requireOwn(known.get(), describe(name));
+        }
+        catalog.change(name, (guest, _) -> {
+            if (guest.request() == Guest.Request.REMOVED) {
+                throw new IOException(
+                        "it is being removed; add it again when `lockstep guest list` no longer shows it");
+            }
+            return restartAfterSeconds == null
+                    ? guest
+                    : guest.redefined(guest.definition().withRestartAfter(restartAfterSeconds));
+        });
+        state.sync(name);
+        Guest guest = catalog.require(catalog.store().view(), name).guest();
+        warnings.addAll(state.parse(guest.definition().xml()).deviceWarnings());
+        return warnings;
+    }
+
+    /// Rejects an import before it has copied anything, and returns the domain's UUID.
+    String checkImport(String name, boolean vhostUser) throws IOException, InterruptedException {
+        DomainXml domain = describe(name);
+        ClusterView view = catalog.current();
+        Optional<String> obstacle = Feature.GUEST_STATE
+                .obstacle(view)
+                .or(() -> Feature.VHOST_USER.obstacle(view).filter(_ -> vhostUser));
+        if (obstacle.isPresent()) {
+            throw new IOException(obstacle.get());
+        }
+        Optional<Guest> known = catalog.find(view, name).map(GuestCatalog.Entry::guest);
+        if (known.isPresent()) {
+            requireOwn(known.get(), domain);
+        }
+        requireUnsaved(libvirt.inspect(domain.uuid()));
+        return domain.uuid();
+    }
+
+    private void requireOwn(Guest guest, DomainXml domain) throws IOException {
+        if (!guest.definition().uuid().equals(domain.uuid())) {
+            throw new IOException("a guest of that name has another UUID; rename the domain, or remove that guest");
+        }
+        if (!guest.host().equals(host.name())) {
+            throw new IOException("it belongs to %s; run this command there".formatted(guest.host()));
+        }
+    }
+
+    private static void requireUnsaved(Inspection seen) throws IOException {
+        if (seen.saved()) {
+            throw new IOException(
+                    "it has memory from `virsh managedsave`, which needs its present disks; start it first");
+        }
+    }
+
+    private DomainXml describe(String name) throws IOException {
+        DomainXml domain;
+        try {
+            domain = state.parse(libvirt.describe(name));
+        } catch (IOException e) {
+            throw new IOException(
+                    "libvirt on %s: %s. Run this command on the host where the domain is defined"
+                            .formatted(host.name(), e.getMessage()),
+                    e);
+        }
+        if (!domain.name().equals(name)) {
+            throw new IOException("pass its name, " + domain.name());
+        }
+        return domain;
+    }
+
+    private void store(DomainXml defined, @Nullable String xml, boolean start, @Nullable Integer restartAfterSeconds)
+            throws IOException, InterruptedException {
+        DomainXml domain = xml == null ? defined : state.parse(xml);
+        if (!domain.name().equals(defined.name()) || !domain.uuid().equals(defined.uuid())) {
+            throw new IOException("the XML has another name or UUID than the domain");
+        }
+        domain.requireProtected();
+        boolean _ = domain.addOutageSettings();
+        Inspection seen = libvirt.inspect(domain.uuid());
+        if (xml != null) {
+            requireUnsaved(seen);
+        }
+        boolean active = libvirt.state(Definition.of(domain, 0)).isActive();
+        ClusterView read = catalog.current();
+        GuestDefinitions.requireRelease(read, domain);
+        for (String volume : domain.volumes()) {
+            Optional<String> obstacle = GuestCatalog.obstacle(read, volume, domain.name());
+            if (obstacle.isPresent()) {
+                throw new IOException(obstacle.get());
+            }
+            // This keeps a domain that runs on another host from being fenced and destroyed.
+            if (!active
+                    && read.catalog().guestOf(volume).isEmpty()
+                    && host.volumes().clients(volume) > 0) {
+                throw new IOException(("it is not running on %s, but the volume %s has clients. Disconnect them, or run"
+                                + " this command on the host where the domain is running")
+                        .formatted(host.name(), volume));
+            }
+        }
+        if (seen.saved()) {
+            // This disables libvirt's autostart.
+            libvirt.define(domain.uuid(), domain.text());
+        }
+        // A TPM's volume has its state before any other host can start the guest.
+        if (domain.tpmVolume()
+                .filter(it -> read.catalog().guestOf(it).isEmpty())
+                .isPresent()) {
+            boolean _ = state.copyFirmware(domain, "");
+        }
+        ClusterView _ = catalog.store().update(view -> {
+            Optional<Guest> known = catalog.find(view, domain.name()).map(GuestCatalog.Entry::guest);
+            if (known.isEmpty()) {
+                int seconds = Objects.requireNonNullElse(restartAfterSeconds, GuestDefinitions.RESTART_AFTER_DEFAULT);
+                // A definition that has yet to be applied would discard the saved memory.
+                LocalState local = new LocalState(
+                        host.name(), seen.saved(), "", List.of(), List.of(), "", seen.saved(), List.of());
+                return catalog.add(view, Definition.of(domain, seconds), host.name(), start || active, local);
+            }
+            Definition old = known.get().definition();
+            requireOwn(known.get(), domain);
+            LocalState local = GuestCatalog.localState(view, old.name()).orElse(LocalState.NONE);
+            return catalog.redefine(
+                    view, known.get(), Definition.of(domain, old.restartAfterSeconds()), local.redefined());
+        });
+    }
+}

@@ -1,0 +1,322 @@
+package dev.lockstep.cluster.guest;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.guest.LibvirtHelper.Inspection;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.NavigableSet;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Copies the definition and the firmware state of this host's guests between libvirt and the cluster. [LocalState]
+/// records which side is the newer one. Thread-safe; each guest has one copy of each kind at a time.
+final class GuestState {
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.guest");
+    private static final Duration VOLUME_TIMEOUT = Duration.ofSeconds(20);
+
+    private record Turns(Semaphore definition, Semaphore firmware) {}
+
+    private interface VolumeWork {
+        void run(BlockDevice volume) throws IOException;
+    }
+
+    private final GuestHost host;
+    private final GuestCatalog catalog;
+    private final LibvirtHelper libvirt;
+    private final Map<String, Turns> turns = new ConcurrentHashMap<>();
+
+    GuestState(GuestHost host, GuestCatalog catalog, LibvirtHelper libvirt) {
+        this.host = host;
+        this.catalog = catalog;
+        this.libvirt = libvirt;
+    }
+
+    private Turns turns(String name) {
+        return turns.computeIfAbsent(name, _ -> new Turns(new Semaphore(1), new Semaphore(1)));
+    }
+
+    /// Returns a guest that this host runs or keeps.
+    Optional<Guest> own(ClusterView view, String name) {
+        return catalog.find(view, name)
+                .map(GuestCatalog.Entry::guest)
+                .filter(it -> it.host().equals(host.name()) && it.request() != Guest.Request.REMOVED);
+    }
+
+    /// Synchronises a guest's definition and then its firmware state.
+    void sync(String name) throws IOException, InterruptedException {
+        syncDefinition(name);
+        saveFirmware(name);
+    }
+
+    /// Stores the changes that were made through libvirt, or gives libvirt a stored definition that is newer. It does
+    /// nothing for a guest of another host.
+    void syncDefinition(String name) throws IOException, InterruptedException {
+        Semaphore turn = turns(name).definition();
+        turn.acquire();
+        try {
+            boolean done = false;
+            while (!done) {
+                done = trySync(name, catalog.current());
+            }
+        } finally {
+            turn.release();
+        }
+    }
+
+    /// Returns false if the stored definition has changed meanwhile.
+    private boolean trySync(String name, ClusterView read) throws IOException, InterruptedException {
+        Definition stored = own(read, name).map(Guest::definition).orElse(null);
+        if (stored == null) {
+            return true;
+        }
+        Optional<LocalState> known = GuestCatalog.localState(read, name);
+        Inspection before = libvirt.inspect(stored.uuid());
+        // An earlier release stores no state, and undefines a domain that has left its host.
+        boolean applied = known.map(it -> it.isAppliedOn(host.name())).orElse(true);
+        if (!applied && before.saved()) {
+            LOG.warn("{}: discarding its saved memory, because its definition or its data was replaced", name);
+            libvirt.run("forget", stored);
+        }
+        boolean pushes = !applied || before.next().isEmpty();
+        if (pushes) {
+            libvirt.define(stored.uuid(), stored.xml());
+        }
+        Inspection seen = pushes ? libvirt.inspect(stored.uuid()) : before;
+        DomainXml next = parse(seen.next());
+        if (!next.name().equals(name)) {
+            throw new IOException("libvirt has renamed it to %s; rename it back, or remove the guest and add it again"
+                    .formatted(Names.quote(next.name())));
+        }
+        Optional<DomainXml> live = Optional.of(parse(seen.live())).filter(DomainXml::isActive);
+        boolean[] current = {false};
+        ClusterView _ = catalog.store().update(view -> {
+            Optional<Guest> guest = own(view, name).filter(it -> it.definition().equals(stored));
+            current[0] =
+                    guest.isPresent() && GuestCatalog.localState(view, name).equals(known);
+            if (!current[0]) {
+                return new CatalogEdit();
+            }
+            NavigableSet<String> volumes = next.volumes();
+            live.ifPresent(it -> volumes.addAll(it.volumes()));
+            List<String> foreign = volumes.stream()
+                    .filter(it -> GuestCatalog.obstacle(view, it, name).isPresent())
+                    .toList();
+            volumes.removeAll(foreign);
+            LocalState old = known.filter(it -> it.host().equals(host.name())).orElse(LocalState.NONE);
+            return catalog.redefine(
+                    view,
+                    guest.orElseThrow(),
+                    new Definition(
+                            name,
+                            stored.uuid(),
+                            seen.next(),
+                            next.memoryBytes(),
+                            volumes,
+                            stored.restartAfterSeconds()),
+                    observe(old, seen, next, live, foreign));
+        });
+        return current[0];
+    }
+
+    /// @param foreign the volumes that do not exist, or that belong to another guest
+    private LocalState observe(
+            LocalState old, Inspection seen, DomainXml next, Optional<DomainXml> live, List<String> foreign) {
+        List<String> notes = new ArrayList<>(next.warnings());
+        List<String> stranded = old.stranded();
+        String boot = old.boot().equals(seen.boot()) ? old.boot() : "";
+        String nvramFile = boot.isEmpty() ? "" : old.nvramFile();
+        if (live.isPresent()) {
+            boot = seen.boot();
+            nvramFile = next.nvram()
+                    .flatMap(DomainDisk::volume)
+                    .flatMap(_ -> live.get().nvram())
+                    .map(DomainDisk::path)
+                    .orElse("");
+            stranded = live.get().localDisks().stream()
+                    .filter(disk -> next.disk(disk.target())
+                            .filter(it -> !it.source().equals(disk.source()))
+                            .isPresent())
+                    .map(DomainDisk::target)
+                    .toList();
+            notes.addAll(pendingChanges(next, live.get(), nvramFile));
+        }
+        Set<String> disks = new TreeSet<>(stranded);
+        Stream.concat(Stream.of(next), live.stream())
+                .flatMap(it -> it.writableDisks().stream())
+                .filter(it -> it.volume().map(foreign::contains).orElse(true))
+                .forEach(it -> disks.add(it.target()));
+        foreign.forEach(it ->
+                notes.add("the volume %s does not exist, or belongs to another guest".formatted(Names.quote(it))));
+        return new LocalState(host.name(), true, boot, List.copyOf(disks), stranded, nvramFile, seen.saved(), notes);
+    }
+
+    private static List<String> pendingChanges(DomainXml next, DomainXml live, String nvramFile) {
+        List<String> changes = new ArrayList<>();
+        if (!nvramFile.isEmpty()) {
+            changes.add("its UEFI variables move into their volume (until then, each change is copied there)");
+        }
+        List<String> disks = live.writableDisks().stream()
+                .filter(disk -> disk.volume().isPresent()
+                        && next.disk(disk.target())
+                                .filter(it -> !it.connection().equals(disk.connection()))
+                                .isPresent())
+                .map(DomainDisk::target)
+                .toList();
+        if (!disks.isEmpty()) {
+            changes.add("the new settings of %s take effect".formatted(String.join(", ", disks)));
+        }
+        return changes.isEmpty() ? List.of() : List.of("at its next stop and start, " + String.join(", and ", changes));
+    }
+
+    /// Makes libvirt ready to start a guest. Returns false if its record has changed, so that it must be read again.
+    ///
+    /// @throws IOException also if the guest would start on older data
+    boolean prepareStart(Guest guest) throws IOException, InterruptedException {
+        String name = guest.name();
+        syncDefinition(name);
+        ClusterView view = catalog.store().view();
+        Definition definition = guest.definition();
+        if (!own(view, name).equals(Optional.of(guest))) {
+            return false;
+        }
+        LocalState state = GuestCatalog.localState(view, name).orElse(LocalState.NONE);
+        if (!state.stranded().isEmpty()) {
+            throw new IOException(("its last instance wrote %s to another image than its definition names. Correct that"
+                            + " with `virsh edit` and run `virsh start`, or give those writes up with `lockstep guest"
+                            + " start --discard-local`")
+                    .formatted(String.join(", ", state.stranded())));
+        }
+        DomainXml domain = parse(definition.xml());
+        for (String volume : domain.volumes()) {
+            if (!definition.volumes().contains(volume)) {
+                throw new IOException(GuestCatalog.obstacle(view, volume, name).orElse("its volumes have changed"));
+            }
+        }
+        if (domain.addOutageSettings()) {
+            libvirt.define(definition.uuid(), domain.text());
+        }
+        Semaphore turn = turns(name).firmware();
+        turn.acquire();
+        try {
+            if (state.boot().isEmpty() || !copyFirmware(domain, state.nvramFile())) {
+                restoreTpm(domain);
+            }
+            // The new instance uses the volume of the UEFI variables, which the old file must not overwrite.
+            ClusterView _ = catalog.store()
+                    .update(now -> GuestCatalog.localState(now, name)
+                            .filter(it -> it.isAppliedOn(host.name()))
+                            .map(it -> GuestCatalog.put(new CatalogEdit(), now, name, it.withFirmware(it.boot(), "")))
+                            .orElseGet(CatalogEdit::new));
+        } finally {
+            turn.release();
+        }
+        return true;
+    }
+
+    /// Stores the last changes before a migration. Returns false if the guest's record has changed.
+    boolean prepareMigration(Guest guest) throws IOException, InterruptedException {
+        sync(guest.name());
+        ClusterView view = catalog.store().view();
+        if (!own(view, guest.name()).equals(Optional.of(guest))) {
+            return false;
+        }
+        String obstacle = Obstacles.of(view, guest).hosts().get(guest.destination());
+        if (obstacle != null) {
+            throw new IOException(obstacle);
+        }
+        return true;
+    }
+
+    private void restoreTpm(DomainXml domain) throws IOException {
+        if (domain.tpmVolume().isPresent()) {
+            withVolume(domain.tpmVolume().get(), volume -> {
+                Optional<byte[]> state = FirmwareVolumes.readTpm(volume);
+                if (state.isPresent()) {
+                    libvirt.writeTpm(domain.uuid(), domain.tpmVersion().orElseThrow(), state.get());
+                }
+            });
+        }
+    }
+
+    /// Copies a guest's firmware files into their volumes, if the files are the newer side. The definition must have
+    /// been synchronised since this host has booted.
+    void saveFirmware(String name) throws IOException, InterruptedException {
+        Semaphore turn = turns(name).firmware();
+        turn.acquire();
+        try {
+            ClusterView view = catalog.store().view();
+            Optional<Guest> guest = own(view, name);
+            LocalState state = GuestCatalog.localState(view, name).orElse(LocalState.NONE);
+            if (guest.isPresent()
+                    && state.host().equals(host.name())
+                    && !state.boot().isEmpty()) {
+                DomainXml domain = parse(guest.get().definition().xml());
+                Set<String> volumes = guest.get().definition().volumes();
+                if (Stream.concat(domain.tpmVolume().stream(), domain.nvram().flatMap(DomainDisk::volume).stream())
+                        .allMatch(volumes::contains)) {
+                    boolean _ = copyFirmware(domain, state.nvramFile());
+                }
+            }
+        } finally {
+            turn.release();
+        }
+    }
+
+    /// Copies a domain's firmware files into their volumes. Returns whether this host has the state of a TPM.
+    ///
+    /// @param nvramFile empty if the domain uses the volume itself
+    boolean copyFirmware(DomainXml domain, String nvramFile) throws IOException {
+        byte[] tpm = domain.tpmVolume().isEmpty()
+                ? new byte[0]
+                : libvirt.readTpm(domain.uuid(), domain.tpmVersion().orElseThrow());
+        if (tpm.length > 0) {
+            withVolume(domain.tpmVolume().orElseThrow(), volume -> FirmwareVolumes.writeTpm(volume, tpm));
+        }
+        Optional<String> nvram = domain.nvram().flatMap(DomainDisk::volume);
+        if (nvram.isPresent() && !nvramFile.isEmpty()) {
+            byte[] file = libvirt.readNvram(domain.uuid(), nvramFile);
+            if (file.length > 0) {
+                withVolume(nvram.get(), volume -> FirmwareVolumes.writeNvram(volume, file));
+            }
+        }
+        return tpm.length > 0;
+    }
+
+    private void withVolume(String name, VolumeWork work) throws IOException {
+        RemoteOptions options = RemoteOptions.of(new NbdUri(host.export(), name))
+                .withConnections(1)
+                .withDeadlines(VOLUME_TIMEOUT, VOLUME_TIMEOUT);
+        try (RemoteDevice volume = RemoteDevice.open(options)) {
+            work.run(volume);
+        } catch (IOException e) {
+            throw new IOException("cannot use the volume %s for firmware state: %s".formatted(name, e.getMessage()), e);
+        }
+    }
+
+    /// Lets all hosts write to a volume that has left its guest, and frees it. This host must be its primary.
+    void release(String volume) throws IOException, InterruptedException {
+        if (catalog.released(catalog.current()).contains(volume)) {
+            host.volumes().setWriters(volume, Set.of());
+            catalog.free(volume);
+        }
+    }
+
+    DomainXml parse(String xml) throws IOException {
+        return DomainXml.parse(xml, host.socket());
+    }
+}

@@ -1,0 +1,51 @@
+package dev.lockstep.cluster.guest;
+
+import java.util.List;
+
+/// What a guest has on one host only: the value of the catalog's key `guest-state/NAME`.
+///
+/// @param host the host that has observed it
+/// @param applied whether that host's libvirt has received the stored definition, so that its own is the newer one
+/// @param boot the ID of the boot during which that host's firmware files are at least as new as their volumes;
+///     empty if the volumes count
+/// @param disks the writable disks that the cluster does not replicate or fence, such as `vdb`
+/// @param stranded those of `disks` for which the next start would use another source
+/// @param nvramFile the file of UEFI variables that the instance uses instead of their volume; empty if none
+/// @param saved whether libvirt has a memory image from `virsh managedsave`
+/// @param notes further messages for the status
+record LocalState(
+        String host,
+        boolean applied,
+        String boot,
+        List<String> disks,
+        List<String> stranded,
+        String nvramFile,
+        boolean saved,
+        List<String> notes) {
+    /// The state of a guest whose stored definition and volumes replace all that a host has.
+    static final LocalState NONE = new LocalState("", false, "", List.of(), List.of(), "", false, List.of());
+
+    LocalState {
+        disks = List.copyOf(disks);
+        stranded = List.copyOf(stranded);
+        notes = List.copyOf(notes);
+    }
+
+    boolean isAppliedOn(String name) {
+        return applied && host.equals(name);
+    }
+
+    /// Whether a start on another host would lose data.
+    boolean pinsGuest() {
+        return saved || !disks.isEmpty();
+    }
+
+    /// Returns the state after the stored definition has changed. Only the firmware files still count.
+    LocalState redefined() {
+        return new LocalState(host, false, boot, List.of(), List.of(), nvramFile, false, List.of());
+    }
+
+    LocalState withFirmware(String nextBoot, String nextNvramFile) {
+        return new LocalState(host, applied, nextBoot, disks, stranded, nextNvramFile, saved, notes);
+    }
+}

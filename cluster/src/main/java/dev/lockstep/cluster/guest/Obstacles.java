@@ -1,0 +1,83 @@
+package dev.lockstep.cluster.guest;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import java.util.ArrayList;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import org.jspecify.annotations.Nullable;
+
+/// What keeps a guest from moving, according to its [LocalState] and the [Readiness] of each host.
+///
+/// @param hosts the other hosts that must not take the guest, each with a sentence that gives the reason
+/// @param notes the messages for the guest's status
+record Obstacles(Map<String, String> hosts, List<String> notes) {
+    static Obstacles of(ClusterView view, Guest guest) {
+        LocalState state = GuestCatalog.localState(view, guest.name()).orElse(LocalState.NONE);
+        List<String> notes = new ArrayList<>();
+        Map<String, String> hosts = new TreeMap<>();
+        List<String> others = new ArrayList<>();
+        for (HostRecord record : view.catalog().presentHosts()) {
+            String host = record.name();
+            Optional<Readiness> report = Readiness.of(view, host);
+            Optional<String> lack = report.map(it -> it.lacks().get(guest.name()))
+                    .map(it -> "%s cannot start it, because it lacks %s".formatted(host, String.join(" and ", it)));
+            lack.ifPresent(notes::add);
+            if (host.equals(guest.host())) {
+                report.filter(_ -> view.online().containsKey(host))
+                        .map(it -> it.errors().get(guest.name()))
+                        .ifPresent(it -> notes.add("its latest changes are not replicated: " + it));
+                continue;
+            }
+            others.add(host);
+            lack.ifPresent(it -> hosts.put(host, it));
+            if (report.filter(it -> !it.libvirt()).isPresent()) {
+                hosts.put(host, host + " has no working libvirt");
+            }
+        }
+        if (hosts.size() == others.size()) {
+            notes.add("no other host can start it; each needs libvirt and all that the domain uses");
+        }
+        if (state.pinsGuest()) {
+            String reason = pinReason(state, view.online().containsKey(state.host()));
+            others.stream().filter(it -> !it.equals(state.host())).forEach(it -> hosts.put(it, reason));
+            notes.addFirst(reason);
+        }
+        if (state.host().equals(guest.host())) {
+            notes.addAll(state.notes());
+        }
+        return new Obstacles(hosts, notes);
+    }
+
+    /// Returns why the guest cannot go to a host; empty if it can.
+    ///
+    /// @param to null for any of the hosts `up`, which include its own
+    String against(@Nullable String to, Set<String> up) {
+        if (to != null) {
+            return hosts.getOrDefault(to, "");
+        }
+        List<String> reasons =
+                up.stream().sorted().map(hosts::get).filter(Objects::nonNull).toList();
+        return reasons.size() < up.size() - 1 ? "" : String.join("; ", new LinkedHashSet<>(reasons));
+    }
+
+    private static String pinReason(LocalState state, boolean online) {
+        String discard = "run `lockstep guest start --discard-local`";
+        if (state.disks().isEmpty()) {
+            return "its memory is saved on %s, and it resumes only there. To give that memory up, %s"
+                    .formatted(state.host(), discard);
+        }
+        return "it is unprotected, and runs only on %s, because it writes %s outside the cluster. %s"
+                .formatted(
+                        state.host(),
+                        String.join(", ", state.disks()),
+                        online
+                                ? "Run `lockstep guest import` there"
+                                : "To give that data up and start it on its volumes alone, " + discard);
+    }
+}

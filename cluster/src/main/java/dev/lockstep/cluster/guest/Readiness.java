@@ -1,0 +1,88 @@
+package dev.lockstep.cluster.guest;
+
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.ClusterView;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
+
+/// Which guests a host cannot start: the value of the catalog's key `guest-hosts/HOST`.
+///
+/// @param libvirt whether the host's libvirt responds
+/// @param lacks for each guest that it cannot start, what is missing, such as `the network default`
+/// @param errors for each of its own guests whose definition or firmware state it cannot store, the cause
+record Readiness(boolean libvirt, Map<String, List<String>> lacks, Map<String, String> errors) {
+    private static final String KEY = "guest-hosts/";
+
+    Readiness {
+        lacks = Map.copyOf(lacks);
+        errors = Map.copyOf(errors);
+    }
+
+    /// Returns a host's last report; empty if it has made none.
+    static Optional<Readiness> of(ClusterView view, String host) {
+        return GuestCatalog.read(view, KEY + host, Readiness.class);
+    }
+
+    /// Examines this host, and stores the result if it has changed. Returns whether it has.
+    static boolean publish(
+            GuestHost host, CatalogStore store, LibvirtHelper helper, List<Guest> guests, Map<String, String> errors)
+            throws IOException, InterruptedException {
+        Map<String, Set<String>> needs = new HashMap<>();
+        Set<String> all = new TreeSet<>();
+        for (Guest guest : guests) {
+            Set<String> own =
+                    DomainXml.parse(guest.definition().xml(), host.socket()).needs();
+            needs.put(guest.name(), own);
+            all.addAll(own);
+        }
+        Optional<Set<String>> missing = missing(helper, all);
+        long freeBytes = freeBytes();
+        Map<String, List<String>> lacks = new TreeMap<>();
+        for (Guest guest : guests) {
+            List<String> own = new ArrayList<>(needs.getOrDefault(guest.name(), Set.of()).stream()
+                    .filter(missing.orElse(Set.of())::contains)
+                    .map(it -> "the " + it)
+                    .toList());
+            long bytes = guest.definition().memoryBytes();
+            if (freeBytes < bytes && !guest.writers().contains(host.name())) {
+                own.add("%d MiB of free memory".formatted(bytes >> 20));
+            }
+            if (!own.isEmpty() && missing.isPresent()) {
+                lacks.put(guest.name(), own);
+            }
+        }
+        Readiness report = new Readiness(missing.isPresent(), lacks, errors);
+        boolean changed = !of(store.view(), host.name()).equals(Optional.of(report));
+        if (changed) {
+            ClusterView _ = store.update(_ -> new CatalogEdit().put(KEY + host.name(), report));
+        }
+        return changed;
+    }
+
+    /// Returns the needs that this host does not meet; empty if it has no working libvirt, which is normal.
+    private static Optional<Set<String>> missing(LibvirtHelper helper, Set<String> needs) {
+        try {
+            return Optional.of(helper.missing(needs));
+        } catch (IOException _) {
+            return Optional.empty();
+        }
+    }
+
+    /// Returns the memory that the kernel estimates to be available, and the free swap space.
+    private static long freeBytes() throws IOException {
+        return Files.readAllLines(Path.of("/proc/meminfo")).stream()
+                .filter(line -> line.startsWith("MemAvailable:") || line.startsWith("SwapFree:"))
+                .mapToLong(line -> Long.parseLong(line.replaceAll("[^0-9]", "")) << 10)
+                .sum();
+    }
+}
