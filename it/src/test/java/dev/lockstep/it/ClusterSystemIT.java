@@ -37,7 +37,9 @@ import org.junit.jupiter.api.parallel.Isolated;
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 class ClusterSystemIT {
-    private static final Guide GUIDE = Guide.read("cluster");
+    private static final Guide GUIDE = Guide.read("cluster").and("guests");
+    private static final String DISK =
+            GUIDE.get("<disk").replace("'data'", "'vm1'").replace("vdc", "vda");
     private static final String[] NAMES = {"alpha", "bravo", "charlie"};
     private static final String REPLICA = "/var/lib/lockstep/pool/vm1@*/disk.raw";
     private static final String RUNS_GUEST = "test -e /run/libvirt/qemu/vm1.pid";
@@ -70,7 +72,7 @@ class ClusterSystemIT {
         String join = joinCommand(alpha.run(GUIDE.get("lockstep cluster init")));
         othersThan(alpha).forEach(host -> host.run(join));
         alpha.run(GUIDE.get("lockstep volume create"));
-        Files.writeString(alpha.file("root/vm1.xml"), CounterGuest.domain(GUIDE.get("<disk")));
+        Files.writeString(alpha.file("root/vm1.xml"), CounterGuest.domain(DISK));
         alpha.run(GUIDE.get("virsh define"));
         assertEquals("vm1: running on alpha", alpha.run(GUIDE.get("lockstep guest add")));
         assertRunsOn(alpha, 1);
@@ -190,7 +192,7 @@ class ClusterSystemIT {
     @Order(8)
     void bad_requests_are_rejected() throws IOException {
         Host host = guestHost();
-        String volume = GUIDE.get("<disk");
+        String volume = DISK;
         String file = "<disk type='file'><source file='/share/guest.raw'/><target dev='vdb'/></disk>";
         assertRejected(host, "add missing", "failed to get domain 'missing'");
         assertRejected(host, "start missing", "there is no such guest");

@@ -5,6 +5,7 @@ import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.util.List;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 
 /// The code blocks and code spans of a page of the manual, for tests that run them as written.
 record Guide(String page, List<String> code) {
@@ -24,6 +25,13 @@ record Guide(String page, List<String> code) {
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
+    }
+
+    /// Returns this page's code, followed by that of another page.
+    Guide and(String other) {
+        return new Guide(
+                page + ".md or " + other,
+                Stream.concat(code.stream(), read(other).code().stream()).toList());
     }
 
     /// Returns the first block or span that begins with the given text.

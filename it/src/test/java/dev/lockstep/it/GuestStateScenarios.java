@@ -1,0 +1,229 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.time.Duration;
+import java.util.List;
+
+/// The import of a [UefiGuest], and changes of its definition and firmware state, as `docs/guests.md` describes them.
+///
+/// Each scenario begins and ends with all hosts online and the guest `vm1` running, and checks the data inside it.
+record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
+    private static final Guide GUIDE = Guide.read("guests");
+    private static final String RUNS = "test -e /run/libvirt/qemu/vm1.pid";
+    private static final String TPM_FILE = "/var/lib/libvirt/swtpm/$(virsh domuuid vm1 | head -n 1)/tpm2/*.permall";
+    private static final String SNAPSHOT =
+            "virsh snapshot-create-as vm1 --disk-only --no-metadata --diskspec vdb,snapshot=no"
+                    + " --diskspec vda,file=" + UefiGuest.IMAGES + "/overlay-$RANDOM.qcow2";
+
+    /// Runs the guide's four commands on hosts that have the packages. The guest is running on the first one.
+    void followGuide() {
+        Host alpha = hosts.getFirst();
+        String join = alpha.run(GUIDE.get("lockstep cluster init"))
+                .lines()
+                .filter(line -> line.strip().startsWith("lockstep cluster join "))
+                .findFirst()
+                .orElseThrow();
+        othersThan(alpha).forEach(host -> host.run(join));
+        guest.awaitBoot(alpha);
+        guest.write(alpha, "before");
+        String boot = guest.bootId(alpha);
+        interruptImport(alpha);
+
+        Peer.Result result = alpha.attempt(GUIDE.get("lockstep guest import")).expectSuccess();
+        assertEquals("vm1: running on alpha", result.output().strip());
+        assertContains(result.errors(), "deleted the unused volume vm1-vdb", "UEFI variables move into their volume");
+        assertContains(alpha.run(GUIDE.get("lockstep guest list")), "vm1-nvram", "vm1-tpm", "vm1-vda", "vm1-vdb");
+        alpha.run("cd %s; test -s vm1-a.qcow2; test -s vm1-b.raw".formatted(UefiGuest.IMAGES));
+        guest.assertHas(alpha, "before");
+        assertEquals(boot, guest.bootId(alpha));
+
+        alpha.run(GUIDE.get("lockstep guest add vm1 --restart-after").replace("10", "5"));
+        assertTrue(alpha.run("lockstep guest add vm1 --json").matches("(?s).*\"restartAfterSeconds\" *: *5\\b.*"));
+    }
+
+    /// Kills an import when it has switched the first disk, and has begun to copy the second.
+    private void interruptImport(Host host) {
+        Peer.Result killed = host.attempt("""
+            mkdir -p wrapper; cat >wrapper/virsh <<'END'
+            #!/bin/bash
+            /usr/bin/virsh "$@" || exit
+            [[ $* != *blockcopy*vdb* ]] || kill -KILL $(cat /root/import.pid)
+            END
+            chmod +x wrapper/virsh
+            PATH=$PWD/wrapper:$PATH bash -c 'echo $$ >import.pid; exec lockstep guest import vm1'""");
+        assertEquals(137, killed.exit(), killed::toString);
+        guest.assertHas(host, "before");
+    }
+
+    /// Attaches a volume, changes the firmware state, and cuts the host's power. One other host lacks the ISO.
+    void failOverAfterChanges() throws IOException {
+        Host dead = host();
+        Host heir = othersThan(dead).getLast();
+        Host unfit = othersThan(dead).getFirst();
+        List.of(dead, heir).forEach(host -> host.run("cp %s /opt/local.iso".formatted(UefiGuest.ISO)));
+        Files.writeString(dead.file("root/data.xml"), GUIDE.get("<disk"));
+        dead.run("""
+            mkdir -p files; echo attached >files/word; mkfs.ext4 -q -d files data.raw 4M
+            lockstep volume create data --from data.raw
+            virsh attach-device vm1 data.xml --config
+            virsh change-media vm1 sda /opt/local.iso --update --config""");
+        awaitNote(dead, unfit.name() + " cannot start it, because it lacks the file /opt/local.iso");
+        assertContains(
+                dead.attempt("lockstep guest migrate vm1 " + unfit.name()).errors(), "lacks the file");
+        heir.eventually("! " + write("data"));
+
+        guest.write(dead, "last");
+        awaitFirmwareCopy(dead);
+        dead.cutPower();
+        guest.assertHas(heir, "last");
+        assertEquals("attached", guest.run(heir, "cat /mnt/vdc/word; umount /mnt/vdc"));
+        dead.powerOn();
+
+        heir.run("""
+            virsh detach-disk vm1 vdc --persistent
+            virsh change-media vm1 sda %s --update --live --config""".formatted(UefiGuest.ISO));
+        unfit.eventually(write("data"));
+        unfit.eventually("lockstep volume delete data");
+        heir.eventually("lockstep cluster status --wait | grep 'Nothing needs attention'");
+    }
+
+    /// Waits until a replica has the present state of the TPM, and fails if that takes more than a moment.
+    private static void awaitFirmwareCopy(Host host) {
+        host.run("""
+            file=$(echo %s); size=$(stat -c %%s $file); image=$(echo /var/lib/lockstep/pool/vm1-tpm@*/disk.raw)
+            for try in $(seq 100); do
+              if cmp -s -n $size -i 0:20 $file $image || cmp -s -n $size -i 0:524308 $file $image; then break; fi
+              sleep 0.1
+            done
+            until cmp -s /var/lib/libvirt/qemu/nvram/vm1_VARS.fd /var/lib/lockstep/pool/vm1-nvram@*/disk.raw ||
+              ! grep -q vm1_VARS.fd /run/libvirt/qemu/vm1.xml; do sleep 0.1; done""".formatted(TPM_FILE));
+    }
+
+    private static String write(String volume) {
+        return "lockstep io -f raw -c 'write -z 4095k 1k' 'nbd+unix:///%s?socket=/run/lockstep/cluster.sock'"
+                .formatted(volume);
+    }
+
+    void migrate() {
+        Host source = host();
+        Host destination = othersThan(source).getFirst();
+        String boot = guest.bootId(source);
+        guest.write(source, "migrated");
+        assertEquals(
+                "vm1: running on " + destination.name(),
+                source.run(GUIDE.get("lockstep guest migrate").replace("bravo", destination.name())));
+        guest.assertHas(destination, "migrated");
+        assertEquals(boot, guest.bootId(destination));
+    }
+
+    /// Takes an external snapshot, and merges it again.
+    void reportExternalSnapshot() {
+        Host host = host();
+        host.run(SNAPSHOT);
+        guest.write(host, "overlay");
+        awaitNote(host, "it is unprotected, and runs only on %s, because it writes vda".formatted(host.name()));
+        assertContains(host.attempt("lockstep guest migrate vm1").errors(), "it is unprotected");
+        host.run(GUIDE.get("virsh blockcommit"));
+        host.eventually("lockstep guest list >list; ! grep unprotected list");
+        guest.assertHas(host, "overlay");
+    }
+
+    void resumeSavedMemory() {
+        Host host = host();
+        String boot = guest.bootId(host);
+        guest.write(host, "saved");
+        host.run(GUIDE.get("virsh managedsave"));
+        awaitNote(host, "its memory is saved on " + host.name());
+        host.eventually("lockstep guest list | grep -E '^vm1 +stopped'");
+        assertEquals(
+                "vm1: running on " + host.name(), othersThan(host).getFirst().run(GUIDE.get("lockstep guest start")));
+        guest.assertHas(host, "saved");
+        assertEquals(boot, guest.bootId(host));
+    }
+
+    /// Crashes a guest that has an overlay, and then loses its host.
+    void loseUnprotectedGuest() {
+        Host dead = host();
+        Host other = othersThan(dead).getFirst();
+        guest.write(dead, "replicated");
+        // The service misses both the snapshot and the crash.
+        dead.run("systemctl stop lockstep-guest.socket 'lockstep-guest@*'; " + SNAPSHOT);
+        guest.run(dead, "echo local >/mnt/vda/local; sync");
+        dead.run("kill -KILL $(cat /run/libvirt/qemu/vm1.pid); systemctl start lockstep-guest.socket");
+        guest.assertHas(dead, "replicated");
+        assertEquals("local", guest.run(dead, "cat /mnt/vda/local"));
+
+        dead.cutPower();
+        awaitNote(other, "start it on its volumes alone");
+        await().during(Duration.ofSeconds(15))
+                .atMost(Host.TIMEOUT)
+                .until(() -> othersThan(dead).stream().noneMatch(GuestStateScenarios::runsGuest));
+        other.run(GUIDE.get("lockstep guest start vm1 --discard-local"));
+        Host heir = host();
+        guest.assertHas(heir, "replicated");
+        guest.run(heir, "test ! -e /mnt/vda/local");
+        dead.powerOn();
+        heir.run("lockstep cluster status --wait");
+    }
+
+    /// Imports a second guest that is stopped, with vhost-user-blk, and starts it on another host.
+    void importStopped() {
+        Host host = othersThan(host()).getFirst();
+        Host other = othersThan(host()).getLast();
+        UefiGuest second = UefiGuest.install(host, "vm2");
+        second.awaitBoot(host);
+        second.write(host, "stopped");
+        host.run("virsh shutdown vm2; lockstep volume create vm2-vda 1M");
+        host.eventually("virsh domstate vm2 | grep 'shut off'");
+        assertEquals("vm2: stopped", host.run("lockstep guest import vm2 --vhost-user"));
+        assertContains(host.run("lockstep guest list"), "vm2-vda-2");
+        host.run("lockstep cluster drain %s --force; lockstep guest start vm2".formatted(host.name()));
+        Host heir = othersThan(host).stream()
+                .filter(it -> it.attempt(RUNS.replace("vm1", "vm2")).exit() == 0)
+                .findFirst()
+                .orElseThrow();
+        second.assertHas(heir, "stopped");
+        assertContains(heir.run("virsh dumpxml vm2"), "vhostuser");
+        other.run("lockstep cluster resume " + host.name());
+
+        heir.run(
+                "virsh attach-disk vm2 $(truncate -s 4M /opt/c.raw; chmod 666 /opt/c.raw; echo /opt/c.raw) vdc --persistent");
+        awaitNote(heir, "because it writes vdc");
+        Peer.Result again = heir.attempt("lockstep guest import vm2").expectSuccess();
+        assertFalse(again.errors().contains("unprotected"), again.errors());
+        host.eventually("! " + write("vm2-vdc"));
+        second.assertHas(heir, "stopped");
+        other.run("""
+            lockstep guest stop vm2; lockstep guest remove vm2
+            for volume in vda vda-2 vdb vdc nvram tpm; do lockstep volume delete vm2-$volume; done""");
+    }
+
+    private static void awaitNote(Host host, String note) {
+        host.eventually("lockstep guest list | grep -F '%s'".formatted(note));
+    }
+
+    private static void assertContains(String text, String... parts) {
+        List.of(parts).forEach(part -> assertTrue(text.contains(part), () -> part + " is missing from: " + text));
+    }
+
+    private static boolean runsGuest(Host host) {
+        return host.attempt(RUNS).exit() == 0;
+    }
+
+    private Host host() {
+        List<Host> running =
+                hosts.stream().filter(GuestStateScenarios::runsGuest).toList();
+        assertEquals(1, running.size(), () -> "the guest runs on " + running);
+        return running.getFirst();
+    }
+
+    private List<Host> othersThan(Host host) {
+        return hosts.stream().filter(other -> !other.equals(host)).toList();
+    }
+}
