@@ -47,6 +47,24 @@ public interface Side extends AutoCloseable {
     /// @param minority the members whose copies differ from the majority or cannot be read
     record Vote(long offset, long length, boolean majority, List<String> minority) {}
 
+    /// A fault that a verification has found in the copies of a snapshot.
+    ///
+    /// @param snapshot the snapshot's ID
+    /// @param length 0 if the fault is not in a particular range
+    /// @param outcome one of the constants
+    /// @param members those whose copies are affected
+    /// @hidden
+    record SnapshotFault(String snapshot, long offset, long length, String outcome, List<String> members) {
+        /// The copy fails its checksums or lacks a file. The member replaces it if another one has the snapshot.
+        public static final String DAMAGED = "damaged";
+
+        /// The copies are outvoted, and no repair was requested.
+        public static final String DIFFERS = "differs";
+
+        public static final String NO_MAJORITY = "no-majority";
+        public static final String REPAIRED = "repaired";
+    }
+
     /// The result of comparing a part of the disks.
     ///
     /// @param endBytes the offset at which the comparison ended, and the next one should begin
@@ -55,7 +73,13 @@ public interface Side extends AutoCloseable {
             long endBytes,
             long diskBytes,
             List<Range> differing,
-            @JsonInclude(JsonInclude.Include.NON_EMPTY) List<Vote> votes) {
+            @JsonInclude(JsonInclude.Include.NON_EMPTY) List<Vote> votes,
+            @JsonInclude(JsonInclude.Include.NON_EMPTY) List<SnapshotFault> snapshots) {
+        /// Creates the result of a volume whose snapshots have no faults.
+        public Verified(long endBytes, long diskBytes, List<Range> differing, List<Vote> votes) {
+            this(endBytes, diskBytes, differing, votes, List.of());
+        }
+
         /// Creates the result of a pair, which does not vote.
         public Verified(long endBytes, long diskBytes, List<Range> differing) {
             this(endBytes, diskBytes, differing, List.of());

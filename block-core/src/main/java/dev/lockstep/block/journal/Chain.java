@@ -128,6 +128,16 @@ record Chain(List<Link> links, List<OpenSegment> spares, Set<String> prepared, C
         return index;
     }
 
+    /// Returns the segment of a link, or null if there is none with that number.
+    @Nullable
+    Segment segment(long number) {
+        return links.stream()
+                .filter(link -> link.number() == number)
+                .map(Link::segment)
+                .findAny()
+                .orElse(null);
+    }
+
     /// Returns the boundary of a link that has one.
     Boundary boundary(int index) {
         return Objects.requireNonNull(links.get(index).boundary);

@@ -28,7 +28,7 @@ import org.jspecify.annotations.Nullable;
 /// |---|---|
 /// | 8 | the segment's number |
 /// | 8 | the size of its file; 0 until it is sealed |
-/// | 1 | flags: 1 needs a merge, 2 damaged, 4 outvoted |
+/// | 1 | flags: 1 needs a merge, 2 damaged |
 /// | 1 | the length of the ID of the snapshot that begins here, or 0 |
 /// | any | if there is a snapshot, its ID and 8 bytes of image size |
 final class SegmentList {
@@ -36,7 +36,6 @@ final class SegmentList {
     private static final int ROW_BYTES = 18;
     private static final int NEEDS_MERGE = 1;
     private static final int DAMAGED = 2;
-    private static final int OUTVOTED = 4;
 
     private final SegmentDirectory directory;
     private long sequence;
@@ -92,9 +91,7 @@ final class SegmentList {
     }
 
     private Segment open(Span span, long bytes, int flags) throws IOException {
-        if ((flags & OUTVOTED) != 0) {
-            return new UnreadableSegment(span, bytes, UnreadableSegment.OUTVOTED);
-        }
+
         String cause = "it is truncated, or does not match its checksums";
         try {
             Segment segment =
@@ -150,12 +147,9 @@ final class SegmentList {
 
     private static void put(Link link, ByteBuffer rows) {
         Segment segment = link.segment();
-        boolean isOutvoted =
-                segment instanceof UnreadableSegment it && it.cause().equals(UnreadableSegment.OUTVOTED);
+
         rows.putLong(link.number()).putLong(segment instanceof OpenSegment ? 0 : segment.bytes());
-        rows.put((byte) ((link.needsMerge() ? NEEDS_MERGE : 0)
-                | (link.isDamaged() ? DAMAGED : 0)
-                | (isOutvoted ? OUTVOTED : 0)));
+        rows.put((byte) ((link.needsMerge() ? NEEDS_MERGE : 0) | (link.isDamaged() ? DAMAGED : 0)));
         Boundary boundary = link.boundary();
         if (boundary == null || !boundary.durable()) {
             rows.put((byte) 0);

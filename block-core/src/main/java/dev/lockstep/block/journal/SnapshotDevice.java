@@ -17,6 +17,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executor;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
@@ -40,6 +41,9 @@ public final class SnapshotDevice extends FilterDevice {
     final Compactor compactor;
     final SpaceGuard space;
     private final BeforeImageSaver saver;
+
+    /// The ranges of the repairs in flight.
+    private final List<Extent> repairs = new CopyOnWriteArrayList<>();
 
     SnapshotDevice(
             SegmentDirectory directory,
@@ -77,7 +81,7 @@ public final class SnapshotDevice extends FilterDevice {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        if (!saver.isSaved(offset, source.remaining())) {
+        if (!saver.isSaved(offset, source.remaining()) && !isRepair(offset, source.remaining())) {
             saver.save(offset, source.remaining(), false);
         }
         child.write(offset, source, flags);
@@ -115,9 +119,33 @@ public final class SnapshotDevice extends FilterDevice {
         return child.readsAsZeroNow(offset, length);
     }
 
-    /// Returns the image, for repairs. A write to it also changes the snapshots that share the range with the image.
-    public BlockDevice unjournalled() {
-        return child;
+    /// Returns a device for repairs of the image. Its writes save no before-images, so they also repair the snapshots
+    /// that share the range with the image. The caller keeps other writes to the range away.
+    ///
+    /// @param above a device whose writes reach this filter at the same offsets before they return
+    public BlockDevice bypassing(BlockDevice above) {
+        return new FilterDevice(above) {
+            @Override
+            public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+                Extent range = Extent.of(offset, source.remaining(), Extent.Kind.DATA);
+                repairs.add(range);
+                try {
+                    child.write(offset, source, flags);
+                } finally {
+                    repairs.remove(range);
+                }
+            }
+
+            @Override
+            public boolean writeNow(long offset, ByteBuffer source) {
+                return false;
+            }
+        };
+    }
+
+    private boolean isRepair(long offset, long length) {
+        return !repairs.isEmpty()
+                && repairs.stream().anyMatch(it -> it.offset() <= offset && offset + length <= it.end());
     }
 
     /// Does the I/O that a [#cut] needs. It does nothing for a known ID, and [#delete] undoes it.

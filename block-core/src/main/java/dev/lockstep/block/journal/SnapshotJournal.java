@@ -204,9 +204,34 @@ final class SnapshotJournal {
         }
     }
 
-    /// Tells the owner that [Chain#snapshots] may show new damage.
+    /// Reports to the owner that [Chain#snapshots] may show new damage.
     void reportDamage() {
         onDamage.run();
+    }
+
+    /// Reads a segment's whole file, if it is still in the chain, and stores whether it is damaged.
+    void verify(long number) throws BlockException {
+        boolean hasChanged = reading(() -> {
+            Segment segment = chain().segment(number);
+            if (segment == null) {
+                return false;
+            }
+            boolean wasDamaged = segment.damage() != null;
+            try {
+                segment.verify();
+            } catch (NoSuchFileException _) {
+                BlockException _ = segment.markDamaged(Segment.MISSING);
+            }
+            Damage damage = segment.damage();
+            if (damage != null && chain().segment(number) != null) {
+                LOG.warn("{}: in its snapshots, {}", description, damage.message());
+            }
+            return wasDamaged || damage != null;
+        });
+        if (hasChanged) {
+            onDamage.run();
+            exclusively(() -> update(UnaryOperator.identity()));
+        }
     }
 
     /// Returns an unused segment number. Numbers are random, so that one never stands for two different files.

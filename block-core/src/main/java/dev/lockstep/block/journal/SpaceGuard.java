@@ -14,4 +14,9 @@ public interface SpaceGuard {
     ///
     /// @throws BlockException with `NO_SPACE` to reject it
     void admit(long bytes) throws BlockException;
+
+    /// Called in place of [#admit] for snapshots that are copied from another replica, which no client waits for.
+    default void admitCopy(long bytes) throws BlockException {
+        admit(bytes);
+    }
 }

@@ -4,13 +4,11 @@ import dev.lockstep.block.BlockException;
 import java.nio.ByteBuffer;
 import org.jspecify.annotations.Nullable;
 
-/// Stands for a segment that cannot be opened or must not be used. Every lookup in it fails.
+/// Stands for a segment that cannot be opened . Every lookup in it fails.
 ///
 /// @param bytes the size of the sealed file, or 0 if it was not sealed
 /// @param cause what is wrong with the file
 record UnreadableSegment(Span span, long bytes, String cause) implements Segment {
-    /// The cause for a segment whose checksums are right and whose data is not.
-    static final String OUTVOTED = "the snapshot's data differs from that on the other replicas";
 
     @Override
     public @Nullable StartPoint start() {

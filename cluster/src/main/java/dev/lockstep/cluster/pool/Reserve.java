@@ -7,6 +7,7 @@ import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.SpaceGuard;
 import java.nio.ByteBuffer;
 import java.util.OptionalLong;
 import java.util.Set;
@@ -74,17 +75,36 @@ public final class Reserve {
         return new Gate(new Guard(disk));
     }
 
-    /// Checks that the replica's snapshots may take more space. It may block.
+    /// Returns a guard that keeps the reserve from the replica's snapshots. Their copies from other replicas leave
+    /// twice
+    /// the reserve.
     ///
-    /// @throws BlockException with `NO_SPACE` if they would allocate the reserve
-    public void admit(long bytes) throws BlockException {
-        if (!takeCredit(bytes) && bytes > measureRoom(bytes, pendingBytes.get())) {
-            rejectedNanos = OptionalLong.of(System.nanoTime());
-            throw new BlockException(
-                    BlockException.Kind.NO_SPACE,
-                    "No space left in the pool for the data of snapshots, apart from its reserve; "
-                            + "delete snapshots, or add space");
-        }
+    /// @param pool measures the file system of the snapshots, which is not that of an adopted image
+    public SpaceGuard guardSnapshots(Supplier<Pool.Space> pool) {
+        Reserve own = new Reserve(pool, purpose);
+        return new SpaceGuard() {
+            @Override
+            public void admit(long bytes) throws BlockException {
+                if (!own.takeCredit(bytes) && bytes > own.measureRoom(bytes, pendingBytes.get())) {
+                    rejectedNanos = OptionalLong.of(System.nanoTime());
+                    throw noSpaceFor("the data of snapshots");
+                }
+            }
+
+            @Override
+            public void admitCopy(long bytes) throws BlockException {
+                Pool.Space now = calls.call(pool::get);
+                if (now.totalBytes() > 0 && bytes > now.copyBytes()) {
+                    throw noSpaceFor("a copy of the snapshots");
+                }
+            }
+        };
+    }
+
+    private static BlockException noSpaceFor(String what) {
+        return new BlockException(
+                BlockException.Kind.NO_SPACE,
+                "No space left in the pool for %s; delete snapshots, or add space".formatted(what));
     }
 
     /// Renews the credit, and returns how much may be allocated.

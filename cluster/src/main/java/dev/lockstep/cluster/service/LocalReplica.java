@@ -50,7 +50,7 @@ final class LocalReplica {
     private final Peers peers;
     private volatile @Nullable String failure;
 
-    /// The reserve that the running replica keeps; null if its writes allocate nothing.
+    /// The reserve that the running replica keeps; null while none runs.
     private volatile @Nullable Reserve reserve;
 
     private boolean started;
@@ -145,16 +145,16 @@ final class LocalReplica {
                     .filter(it ->
                             it.name().equals(host.name()) || volume.hosts().contains(it.name()))
                     .toList();
-            Reserve kept = host.pool().isThin(volume)
-                    ? new Reserve(
-                            () -> Pool.Space.of(files.image()),
-                            () -> ReplicaSpace.purpose(host.store().view(), host.name(), volume, nodes.replica(name)))
-                    : null;
+            boolean isThin = host.pool().isThin(volume);
+            Reserve kept = new Reserve(
+                    () -> Pool.Space.of(files.image()),
+                    () -> ReplicaSpace.purpose(host.store().view(), host.name(), volume, nodes.replica(name)));
             reserve = kept;
             ReplicaNode _ =
                     nodes.startReplica(nodes.replicaOptions(name, Disks.lone(files.image(), files.format()), listed)
                             .state(files.state())
-                            .diskDecorator(disk -> kept == null ? disk : kept.guard(disk))
+                            .snapshotSpace(kept.guardSnapshots(() -> Pool.Space.of(files.state())))
+                            .diskDecorator(disk -> isThin ? kept.guard(disk) : disk)
                             .heartbeatTimeout(host.config().heartbeatTimeout())
                             .build());
             started = true;

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubRecord.Pass;
+import dev.lockstep.colo.Side.SnapshotFault;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.primary.VerifyRequest;
@@ -11,6 +12,7 @@ import java.time.Instant;
 import java.util.List;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -93,9 +95,13 @@ final class VolumeScrub {
     }
 
     private Pass extend(Pass pass, VerifyStep step) {
-        List<String> hosts = step.verified().votes().stream()
-                .filter(_ -> step.repairedBytes() > 0)
-                .flatMap(vote -> vote.minority().stream())
+        List<String> hosts = Stream.concat(
+                        step.verified().votes().stream()
+                                .filter(_ -> step.repairedBytes() > 0)
+                                .flatMap(vote -> vote.minority().stream()),
+                        step.verified().snapshots().stream()
+                                .filter(fault -> fault.outcome().equals(SnapshotFault.REPAIRED))
+                                .flatMap(fault -> fault.members().stream()))
                 .distinct()
                 .toList();
         if (!hosts.isEmpty()) {

@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.GuestGate;
@@ -20,6 +21,7 @@ import dev.lockstep.colo.primary.RequestSplitter;
 import dev.lockstep.colo.secondary.CheckpointBuffers;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import java.io.IOException;
+import java.util.Optional;
 import java.util.function.Function;
 import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
@@ -34,6 +36,7 @@ final class DataPath implements AutoCloseable {
     private final ColoMonitor monitor;
     private final WatchedDisk watch;
     private final LongSupplier resyncRate;
+    private final Optional<SnapshotDevice> snapshots;
     private final Gate rawDisk;
     private final WatchedDisk.Device watched;
     private final Gate disk;
@@ -65,6 +68,7 @@ final class DataPath implements AutoCloseable {
         this.nodes = host.nodes();
         this.monitor = host.monitor();
         this.watch = watch;
+        snapshots = image instanceof SnapshotDevice journal ? Optional.of(journal) : Optional.empty();
         rawDisk = options.diskDecorator.apply(image instanceof Gate gate ? gate : new Gate(image));
         watched = watch.watch(rawDisk);
         disk = new Gate(watched);
@@ -73,7 +77,8 @@ final class DataPath implements AutoCloseable {
         guest = new GuestGate(disk);
         outOfSync = OutOfSyncTracker.open(options.state, nodes, watched);
         try {
-            secondary = new SecondaryExecutor(host, new LocalDisk(disk, unreported, outOfSync), guest, options.buffers);
+            secondary = new SecondaryExecutor(
+                    host, new LocalDisk(disk, unreported, outOfSync, snapshots), guest, options.buffers);
         } catch (IOException e) {
             outOfSync.close();
             throw e;
@@ -208,7 +213,7 @@ final class DataPath implements AutoCloseable {
     private BlockDevice newPrimary(Actor actor, Function<String, Peer> peers) {
         PrimaryExecutor created = new PrimaryExecutor(
                 nodes,
-                new LocalDisk(local, unreported, outOfSync),
+                new LocalDisk(local, unreported, outOfSync, snapshots),
                 guest,
                 peers,
                 new PrimaryExecutor.Settings(options.ioTimeout, options.clearInterval, resyncRate, options.verifyEvery),

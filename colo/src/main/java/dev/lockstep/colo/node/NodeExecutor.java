@@ -10,6 +10,7 @@ import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.arbiter.Fence;
+import dev.lockstep.colo.history.HistoryCommands;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.PeerConnection;
 import dev.lockstep.colo.machine.Action;
@@ -94,6 +95,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.stateFile = stateFile;
         resyncRate = options.resyncRate;
         journal = resources.add(new NodeJournal(options, hosting != null, options.imageLayer.over(nodes.disk())));
+        journal.device().map(HistoryCommands::of).ifPresent(monitor::register);
         damage = new DiskDamage(options.disks, nodes, stateFile, this::post);
 
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, damage, this::flushPeer);

@@ -7,6 +7,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.journal.Snapshot;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.history.HistoryTransfer;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Boundary;
@@ -19,8 +20,10 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// The undo journal of a node's disk, and the state machine's actions on it. Thread-safe.
@@ -174,12 +177,16 @@ final class NodeJournal implements AutoCloseable {
     }
 
     void copy(Action.CopySnapshots action, Peer holder) {
-        copier = start(action.ticket(), () -> fetch(holder, action.ids()));
+        copier = start(action.ticket(), () -> fetch(holder, action));
     }
 
-    private void fetch(Peer holder, Set<Nonce> ids) throws IOException {
-        if (!ids.isEmpty()) {
-            throw new IOException("%s cannot supply snapshots".formatted(holder.monitor()));
+    private void fetch(Peer holder, Action.CopySnapshots action) throws IOException, InterruptedException {
+        Set<String> wanted = action.ids().stream().map(Nonce::toString).collect(Collectors.toCollection(TreeSet::new));
+        HistoryTransfer.fetch(require(), holder, ANCHOR + action.anchor(), wanted::contains);
+        wanted.removeIf(id -> list().stream().anyMatch(it -> it.id().equals(id) && it.isIntact()));
+        if (!wanted.isEmpty()) {
+            throw new IOException("%s has no undamaged copy of the snapshot %s"
+                    .formatted(action.holder(), wanted.iterator().next()));
         }
     }
 

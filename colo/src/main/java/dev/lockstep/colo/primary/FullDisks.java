@@ -13,8 +13,10 @@ import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
@@ -23,6 +25,7 @@ import org.jspecify.annotations.Nullable;
 /// If the minimum number of members has stored the write, the volume continues without the full ones. Otherwise the
 /// write fails with `NO_SPACE` and its range is made equal on all disks, so that every session continues. That needs no
 /// space: a sector that is zero on a full disk is released on all disks, and every other sector is allocated there.
+/// If a full disk rejects even that, because its snapshots need space, all disks take its content.
 final class FullDisks {
     /// How much of a range is compared at a time.
     private static final int STEP_BYTES = 1 << 20;
@@ -142,14 +145,46 @@ final class FullDisks {
                 peer.lose(new PairListener.Failure(Operation.READ, offset, length, e), listener);
             }
         }
-        rewrite(local, offset, ours, wanted);
-        theirs.forEach((peer, found) -> {
+        // A disk that has no space for a snapshot's before-images cannot change at all, so the others follow it.
+        Map<Gate, ByteBuffer> contents = new LinkedHashMap<>(Map.of(local, ours));
+        theirs.forEach((peer, found) -> contents.put(peer.gate, found));
+        Map<Gate, BlockException> failures = rewrite(contents, offset, wanted, false);
+        for (Gate disk : contents.keySet()) {
+            if (isFull(failures.get(disk))) {
+                ByteBuffer kept = Objects.requireNonNull(contents.get(disk));
+                failures = rewrite(contents, offset, ByteBuffer.allocate(length).put(0, kept, 0, length), true);
+            }
+        }
+        for (AttachedPeer peer : theirs.keySet()) {
+            BlockException failure = failures.get(peer.gate);
+            if (failure != null) {
+                peer.lose(new PairListener.Failure(Operation.WRITE, offset, length, failure), listener);
+            }
+        }
+        BlockException localFailure = failures.get(local);
+        if (localFailure != null) {
+            throw localFailure;
+        }
+    }
+
+    /// Writes to each disk the sectors in which it differs, and returns the failures.
+    ///
+    /// @param contents what each disk held before the first call
+    /// @param isRepeated whether the disks must be read again
+    private static Map<Gate, BlockException> rewrite(
+            Map<Gate, ByteBuffer> contents, long offset, ByteBuffer wanted, boolean isRepeated) {
+        Map<Gate, BlockException> failures = new HashMap<>();
+        contents.forEach((disk, found) -> {
             try {
-                rewrite(peer.gate, offset, found, wanted);
+                if (isRepeated) {
+                    disk.read(offset, found.duplicate());
+                }
+                rewrite(disk, offset, found, wanted);
             } catch (BlockException e) {
-                peer.lose(new PairListener.Failure(Operation.WRITE, offset, length, e), listener);
+                failures.put(disk, e);
             }
         });
+        return failures;
     }
 
     private static ByteBuffer read(Gate disk, long offset, int length) throws BlockException {

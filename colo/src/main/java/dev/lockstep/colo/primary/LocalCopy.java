@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
@@ -20,6 +21,9 @@ final class LocalCopy {
     /// The disk. An error of a request here fails it.
     final Gate gate;
 
+    /// The disk, for writes that replace damaged data with what the snapshots should also have.
+    final BlockDevice repairs;
+
     private final Gate unreported;
     private final OutOfSyncTracker outOfSync;
     private final Supplier<List<AttachedPeer>> peers;
@@ -27,6 +31,7 @@ final class LocalCopy {
 
     LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> peers, PairListener listener) {
         this.gate = disk.gate();
+        this.repairs = disk.forRepairs(gate);
         this.unreported = disk.unreported();
         this.outOfSync = disk.outOfSync();
         this.peers = peers;
@@ -76,28 +81,25 @@ final class LocalCopy {
 
     private void repair(long offset, ByteBuffer target, BlockException error) throws BlockException {
         int length = target.remaining();
-        if (!readFromPeer(offset, target)) {
+        boolean isFromEqual = peers.get().stream().anyMatch(peer -> peer.inSync && read(peer, offset, target));
+        if (!isFromEqual && !readFromSurvivor(offset, target)) {
             gate.read(offset, target);
             return;
         }
         listener.localFailed(new PairListener.Failure(Operation.READ, offset, length, error));
         try {
             outOfSync.begin(offset, length);
-            gate.write(offset, target.duplicate(), WriteFlag.DURABLE);
+            (isFromEqual ? repairs : gate).write(offset, target.duplicate(), WriteFlag.DURABLE);
         } catch (BlockException _) {
             // The disk has reported its failure to the state machine, and the read has its data.
         }
         target.position(target.limit());
     }
 
-    /// Reads from a member that is in sync, or else from one that is being reconciled. That one may differ in a write
-    /// that
-    /// was never acknowledged, so the other members are then lost, and compare the range when they join again.
-    private boolean readFromPeer(long offset, ByteBuffer target) throws BlockException {
+    /// Reads from a member that is being reconciled. It may differ in a write that was never acknowledged, so the
+    /// other members are then lost, and compare the range when they join again.
+    private boolean readFromSurvivor(long offset, ByteBuffer target) throws BlockException {
         List<AttachedPeer> all = peers.get();
-        if (all.stream().anyMatch(peer -> peer.inSync && read(peer, offset, target))) {
-            return true;
-        }
         for (AttachedPeer source : all) {
             if (source.repairSource && read(source, offset, target)) {
                 outOfSync.begin(offset, target.remaining());

@@ -217,6 +217,11 @@ final class PeerSessions {
         }
     }
 
+    /// Connects to the export through which a peer's disk is repaired without saving before-images.
+    RemoteDevice openRepairs(AttachedPeer peer) throws BlockException {
+        return RemoteDevice.open(options(peer.member, peer.session + LocalDisk.REPAIR_EXPORT_SUFFIX));
+    }
+
     /// Divides the present limit among the resyncs that are running.
     void applyResyncRate() {
         locked(() -> {

@@ -88,6 +88,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         watchWrites();
         sessions = new PeerSessions(pair, nodes, peers, settings, post);
         verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), sessions::openChecksums, reports);
+        disk.snapshots().ifPresent(it -> verifier.includeSnapshots(new JournalledVerification(it, peers, sessions)));
         clearing = new Periodic("colo-clear-marks", clearPause(settings), () -> {
             clearIdleMarks();
             return clearPause(settings);

@@ -46,6 +46,11 @@ final class Verification {
     private long repairedBytes;
     private long differingBytes;
 
+    /// Rewrites a range of a peer's disk, and loses the peer if that fails.
+    interface PeerRepair {
+        void overwrite(AttachedPeer peer, long offset, ByteBuffer content) throws BlockException;
+    }
+
     /// The outcome for a block.
     ///
     /// @param right the copy to keep, or [#NONE]
@@ -94,7 +99,13 @@ final class Verification {
 
     /// Runs the step. Call it once, and flush the disks after a repair.
     VerifyStep run() throws BlockException {
-        long size = pair.size();
+        return run(
+                Long.MAX_VALUE, (peer, offset, content) -> pair.resyncIo(peer).overwrite(offset, content));
+    }
+
+    /// Runs the step like [#run()], up to an offset at most.
+    VerifyStep run(long limit, PeerRepair repair) throws BlockException {
+        long size = Math.min(limit, pair.size());
         List<ExtentCursor> maps = new ArrayList<>(List.of(new ExtentCursor(pair::extents, size)));
         peers.forEach(peer -> maps.add(new ExtentCursor(peer.gate::extents, size)));
         int unit = voter.isEmpty() ? PieceCopies.BYTES_MAX : BLOCK_BYTES;
@@ -112,16 +123,17 @@ final class Verification {
                 long step = Math.max(unit, OutOfSyncTracker.CLUSTER_BYTES);
                 long dataEnd = Math.ceilDiv(ExtentCursor.dataEnd(maps, at), step) * step;
                 end = Math.min(size, Math.min(dataEnd, from + PieceCopies.BYTES_MAX));
-                compare(from, (int) (end - from));
+                compare(from, (int) (end - from), repair);
                 dataBytes += end - from;
             }
             at = end;
         }
-        return new VerifyStep(new Side.Verified(at, size, differing, votes), dataBytes, repairedBytes, differingBytes);
+        return new VerifyStep(
+                new Side.Verified(at, pair.size(), differing, votes), dataBytes, repairedBytes, differingBytes);
     }
 
     /// The lock keeps the guest's writes away from the first read to the last rewrite.
-    private void compare(long offset, int length) throws BlockException {
+    private void compare(long offset, int length, PeerRepair repair) throws BlockException {
         RangeLock ranges = pair.outOfSync().ranges;
         try (var _ = request.repair() ? ranges.exclusive(offset, length) : ranges.shared(offset, length)) {
             if (piece.read(offset, length)) {
@@ -133,7 +145,7 @@ final class Verification {
             long unrepaired = 0;
             for (int from = 0, to = 1; from < verdicts.size(); to++) {
                 if (to == verdicts.size() || !verdicts.get(to).equals(verdicts.get(from))) {
-                    unrepaired += apply(verdicts.get(from), from, to);
+                    unrepaired += apply(verdicts.get(from), from, to, repair);
                     from = to;
                 }
             }
@@ -161,7 +173,7 @@ final class Verification {
     /// Records the verdict on some blocks of the piece, and repairs them if that is requested and possible.
     ///
     /// @return how many bytes still differ
-    private int apply(Verdict verdict, int from, int to) throws BlockException {
+    private int apply(Verdict verdict, int from, int to, PeerRepair repair) throws BlockException {
         boolean decided = verdict.right() != NONE;
         if (decided && verdict.wrong().isEmpty()) {
             return 0;
@@ -175,7 +187,7 @@ final class Verification {
         if (!decided || !request.repair()) {
             return length;
         }
-        rewrite(piece.offset(from), piece.slice(verdict.right(), from, to), verdict.wrong());
+        rewrite(piece.offset(from), piece.slice(verdict.right(), from, to), verdict.wrong(), repair);
         repairedBytes += length;
         return 0;
     }
@@ -196,14 +208,15 @@ final class Verification {
         differing.add(new Side.Range(from, length));
     }
 
-    private void rewrite(long offset, ByteBuffer content, List<Integer> copies) throws BlockException {
+    private void rewrite(long offset, ByteBuffer content, List<Integer> copies, PeerRepair repair)
+            throws BlockException {
         pair.outOfSync().begin(offset, content.remaining());
         try {
             for (int copy : copies) {
                 if (copy == 0) {
                     local.write(offset, content.duplicate(), WriteFlag.NONE);
                 } else {
-                    pair.resyncIo(peers.get(copy - 1)).overwrite(offset, content.duplicate());
+                    repair.overwrite(peers.get(copy - 1), offset, content.duplicate());
                 }
             }
         } finally {

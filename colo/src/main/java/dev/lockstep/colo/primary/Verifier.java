@@ -56,6 +56,7 @@ final class Verifier {
 
     private volatile Optional<Membership> membership = Optional.empty();
     private volatile @Nullable VerifyResult last;
+    private volatile @Nullable JournalledVerification journalled;
 
     /// A pass over the disk from its start up to an offset.
     private record Pass(long endBytes, long differingBytes) {
@@ -72,7 +73,7 @@ final class Verifier {
             Function<AttachedPeer, Runnable> openChecksums,
             Consumer<QuorumEvent> reports) {
         this.openChecksums = openChecksums;
-        this.repairs = new Gate(pair.localCopy.gate);
+        this.repairs = new Gate(pair.localCopy.repairs);
         this.pair = pair;
         this.quorum = quorum;
         this.reports = reports;
@@ -83,6 +84,11 @@ final class Verifier {
 
     private static Duration shorter(Duration one, Duration other) {
         return Collections.min(List.of(one, other));
+    }
+
+    /// Includes the members' snapshots, if the volume has had any.
+    void includeSnapshots(JournalledVerification verification) {
+        journalled = verification;
     }
 
     /// Sets the membership record; none for a pair.
@@ -149,7 +155,11 @@ final class Verifier {
             List<AttachedPeer> peers = pair.peersInSync();
             Verification verification = new Verification(pair, repairs, peers, self, request);
             members.ifPresent(_ -> peers.forEach(peer -> closing.add(openChecksums.apply(peer))));
-            VerifyStep step = verification.run();
+            JournalledVerification extended = journalled;
+            VerifyStep step =
+                    extended != null && members.flatMap(Membership::snapshots).isPresent()
+                            ? extended.run(verification, members.get().primary(), peers, request, self.isPresent())
+                            : verification.run();
             if (step.repairedBytes() > 0) {
                 for (AttachedPeer peer : peers) {
                     pair.flushWith(peer);

@@ -60,6 +60,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     private final BufferSettings settings;
     private final SecondaryStack stack;
     private final OutOfSyncTracker outOfSync;
+    private final LocalDisk disk;
     private final BlockChecksums checksums;
     private final AtomicBoolean targetFailed = new AtomicBoolean();
 
@@ -79,6 +80,7 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
                 BufferSource.of(settings.decorator().apply(BufferStore.inDirectory(directory.path())));
             case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path));
         };
+        this.disk = disk;
         this.outOfSync = disk.outOfSync();
         // Deferred writes do not matter to the checksums: they hold what the primary has written in this session.
         this.checksums = new BlockChecksums(disk.unreported());
@@ -154,7 +156,8 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
 
     private void openTarget(Nonce session, boolean saving) {
         targetFailed.set(false);
-        Export export = host.target().open(session, stack.openTarget(saving), checksums);
+        Gate edge = stack.openTarget(saving);
+        Export export = host.target().open(session, edge, checksums, disk.forRepairs(edge));
         host.monitor().daemon().list(targetId(), host.nodes().disk(), export);
         // Buffers report only when they become full, and these may be full already.
         Buffers place = settings.place();

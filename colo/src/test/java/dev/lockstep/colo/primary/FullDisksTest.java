@@ -70,6 +70,29 @@ class FullDisksTest {
         assertArrayEquals(volume.a.bytes(), volume.c.bytes());
     }
 
+    /// A disk whose snapshots have no space for before-images rejects every write, also to allocated sectors.
+    @ParameterizedTest
+    @ValueSource(strings = {"ab", "ac", "bc", "abc"})
+    void a_write_that_full_snapshots_reject_is_undone_on_the_other_members(String full) throws BlockException {
+        volume.write(0, 3 * BLOCK);
+        byte[] before = volume.a.bytes();
+        List<Members.Copy> copies = List.of(volume.a, volume.b, volume.c);
+        full.chars()
+                .forEach(name -> copies.get(name - 'a')
+                        .faults
+                        .add(Fault.error(Kind.NO_SPACE).on(Operation.WRITE)));
+
+        assertEquals(
+                Kind.NO_SPACE,
+                assertThrows(BlockException.class, () -> volume.write(BLOCK, 4 * BLOCK))
+                        .kind());
+
+        for (Members.Copy copy : copies) {
+            assertArrayEquals(before, copy.bytes());
+        }
+        peers.forEach(peer -> assertNull(peer.gate.failure()));
+    }
+
     @Test
     void only_one_of_two_full_members_is_given_up() throws BlockException {
         fail(volume.b, 0);

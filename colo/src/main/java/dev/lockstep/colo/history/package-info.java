@@ -1,0 +1,9 @@
+/// The exchange of snapshots between the members of a volume, over their monitors.
+///
+/// Every member offers [dev.lockstep.colo.history.HistoryCommands] in either role. A member that lacks snapshots pulls
+/// them with [dev.lockstep.colo.history.HistoryTransfer], and the primary compares all copies with
+/// [dev.lockstep.colo.history.SnapshotVerification].
+@NullMarked
+package dev.lockstep.colo.history;
+
+import org.jspecify.annotations.NullMarked;
