@@ -4,6 +4,7 @@ import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
 import dev.lockstep.cli.cluster.ClusterCommand;
 import dev.lockstep.cli.cluster.GuestCommand;
+import dev.lockstep.cli.cluster.SnapshotCommand;
 import dev.lockstep.cli.cluster.VolumeCommand;
 import dev.lockstep.cli.colo.ColoCommand;
 import dev.lockstep.cli.common.CalledAs;
@@ -73,8 +74,25 @@ public final class Main implements Callable<Integer> {
 
     /// The commands, in the order in which the help lists them.
     private static final List<String> COMMANDS = List.of(
-            "nbd", "info", "copy", "img", "io", "daemon", "ctl", "top", "backup", "cluster", "volume", "guest", "colo",
-            "vm", "hub", "agent", "demo", HELP);
+            "nbd",
+            "info",
+            "copy",
+            "img",
+            "io",
+            "daemon",
+            "ctl",
+            "top",
+            "backup",
+            "cluster",
+            "volume",
+            "snapshot",
+            "guest",
+            "colo",
+            "vm",
+            "hub",
+            "agent",
+            "demo",
+            HELP);
 
     /// The commands that replace tools of QEMU and libnbd.
     private static final List<String> DROP_IN_COMMANDS =
@@ -190,6 +208,7 @@ public final class Main implements Callable<Integer> {
             case "backup" -> new BackupCommand();
             case "cluster" -> new ClusterCommand();
             case "volume" -> new VolumeCommand();
+            case "snapshot" -> new SnapshotCommand();
             case "guest" -> new GuestCommand();
             case "colo" -> new ColoCommand();
             case "vm" -> VmCommand.commandLine();

@@ -11,7 +11,6 @@ import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import java.io.IOException;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -59,6 +58,9 @@ public final class ClusterClient implements AutoCloseable {
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(10);
     private static final Duration COMMAND_TIMEOUT = Duration.ofMinutes(3);
 
+    /// A revert takes as long as writing the changed data.
+    private static final Duration REVERT_TIMEOUT = Duration.ofDays(1);
+
     private final Transport transport;
     private final Runnable closer;
 
@@ -73,7 +75,9 @@ public final class ClusterClient implements AutoCloseable {
         QmpClient client =
                 QmpClient.connect(address, CONNECT_TIMEOUT, tls.client(address), new QmpClient.Listener() {});
         return new ClusterClient(
-                (command, arguments) -> client.execute(command, arguments, COMMAND_TIMEOUT), client::close);
+                (command, arguments) -> client.execute(
+                        command, arguments, command.equals("snapshot-revert") ? REVERT_TIMEOUT : COMMAND_TIMEOUT),
+                client::close);
     }
 
     /// Runs any command of the service.
@@ -171,7 +175,15 @@ public final class ClusterClient implements AutoCloseable {
 
     /// Deletes a volume and its data. Rejected if it has clients or belongs to a guest.
     public void delete(String name) throws IOException, InterruptedException {
-        JsonNode _ = execute("volume-delete", named(name));
+        delete(name, false);
+    }
+
+    /// Deletes a volume like [#delete(String)], which rejects one that has snapshots.
+    ///
+    /// @param snapshots whether to delete those too
+    public void delete(String name, boolean snapshots) throws IOException, InterruptedException {
+        // Earlier releases reject the argument.
+        JsonNode _ = execute("volume-delete", snapshots ? named(name).put("snapshots", true) : named(name));
     }
 
     /// Requests that a host gives up its primaries. The drain is complete when the host's status shows none.
@@ -204,11 +216,7 @@ public final class ClusterClient implements AutoCloseable {
     }
 
     private List<EtcdMember> etcdCommand(String command) throws IOException, InterruptedException {
-        List<EtcdMember> members = new ArrayList<>();
-        for (JsonNode member : execute(command, Json.object())) {
-            members.add(RecordJson.read(member, EtcdMember.class));
-        }
-        return members;
+        return RecordJson.readAll(execute(command, Json.object()), EtcdMember.class);
     }
 
     /// Sets how long a host may be away before its replicas are rebuilt.

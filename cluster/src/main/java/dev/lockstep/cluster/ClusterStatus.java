@@ -2,7 +2,10 @@ package dev.lockstep.cluster;
 
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
 import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The status of a cluster, as one host sees it. `RecordJson.tree` gives its JSON form.
@@ -22,7 +25,20 @@ public record ClusterStatus(
         List<HostStatus> hosts,
         List<VolumeStatus> volumes,
         List<GuestStatus> guests,
+        List<ScheduleStatus> schedules,
         List<String> attention) {
+    public ClusterStatus {
+        // The service of an earlier release reports none.
+        schedules = Objects.requireNonNullElse(schedules, List.of());
+    }
+
+    /// Returns the status with schedules, whose notes need attention.
+    public ClusterStatus withSchedules(List<ScheduleStatus> all) {
+        List<String> notes = Stream.concat(attention.stream(), all.stream().flatMap(it -> it.notes().stream()))
+                .toList();
+        return new ClusterStatus(id, host, fault, planner, replaceAfterSeconds, hosts, volumes, guests, all, notes);
+    }
+
     /// The status of a host that has not been removed.
     ///
     /// @param online whether its service responds

@@ -207,7 +207,7 @@ public final class StatusText {
         return replica.host() + (facts.isEmpty() ? "" : " (" + String.join(", ", facts) + ")");
     }
 
-    private static <T> String table(List<T> items, Function<T, ObjectNode> row) {
+    static <T> String table(List<T> items, Function<T, ObjectNode> row) {
         return AnswerTable.table(Json.array().addAll(items.stream().map(row).toList()));
     }
 }

@@ -181,9 +181,14 @@ public final class VolumeCommand implements Callable<Integer> {
             },
             footer = {"", "Example:", "  lockstep volume delete vm1"})
     static final class Delete extends Named {
+        @Option(
+                names = "--snapshots",
+                description = "Delete its snapshots too. Without this, a volume that has any is kept.")
+        private boolean snapshots;
+
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            client.delete(name);
+            client.delete(name, snapshots);
             print(Json.object().put("deleted", name), "Deleted %s.".formatted(name));
         }
     }

@@ -33,6 +33,9 @@ public final class Catalog {
     static final String HOSTS = "hosts/";
     public static final String VOLUMES = "volumes/";
     static final String TOMBSTONES = "deleted/";
+
+    /// The guests that are being reverted to a snapshot, and must not start.
+    public static final String GUEST_REVERTS = "guest-reverts/";
     private static final int NONCES_MAX = 100;
     private static final int NONCE_DIGITS = 8;
     private static final Pattern HEAD_VALUE = Pattern.compile("([0-9]{1,18}) .*");

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
@@ -240,6 +241,9 @@ final class GuestCommands {
         catalog.change(request.name(), (guest, view) -> {
             if (ShutdownRecord.of(view.catalog()).isPresent()) {
                 throw new IOException("the cluster is shutting down; run `lockstep cluster shutdown --cancel` first");
+            }
+            if (view.catalog().get(Catalog.GUEST_REVERTS + guest.name()).isPresent()) {
+                throw new IOException("it is being reverted to a snapshot; see `lockstep cluster status`");
             }
             Guest requested = managed(guest).requested(Request.RUNNING);
             return Feature.GUEST_CONTROL.isOn(view, guest.host()) ? requested.resumeRequested() : requested;

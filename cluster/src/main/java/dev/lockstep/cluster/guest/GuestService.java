@@ -95,6 +95,18 @@ public final class GuestService implements AutoCloseable {
         return commands;
     }
 
+    /// Returns access to the stored definitions.
+    ///
+    /// @throws IOException if this host exports the volumes at an address that guests cannot use
+    public GuestDefinitions stored() throws IOException {
+        return new GuestDefinitions(catalog.store(), host.name(), host.socket());
+    }
+
+    /// Stores the present definition and firmware state of a guest of this host.
+    public void sync(String name) throws IOException, InterruptedException {
+        state.sync(name);
+    }
+
     private JsonNode uptimes() {
         ObjectNode seconds = Json.object();
         for (Guest guest : ownInstances()) {

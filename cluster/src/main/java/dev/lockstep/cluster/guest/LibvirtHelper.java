@@ -189,7 +189,7 @@ record LibvirtHelper(Path socket) {
         }
     }
 
-    private SocketChannel connect(String request) throws IOException {
+    SocketChannel connect(String request) throws IOException {
         SocketChannel channel;
         try {
             channel = SocketChannel.open(UnixDomainSocketAddress.of(socket));

@@ -182,12 +182,19 @@ public final class DirectoryPool implements Pool {
 
     private void deleteScratch(VolumeRecord volume) throws IOException {
         if (Files.exists(scratch(volume))) {
-            for (Path file : children(scratch(volume))) {
-                Files.delete(file);
-            }
-            Files.delete(scratch(volume));
+            deleteTree(scratch(volume));
             DirectorySync.withMetadata(directory);
         }
+    }
+
+    /// It does not follow links, such as that to an adopted image.
+    private static void deleteTree(Path path) throws IOException {
+        if (Files.isDirectory(path, LinkOption.NOFOLLOW_LINKS)) {
+            for (Path child : children(path)) {
+                deleteTree(child);
+            }
+        }
+        Files.delete(path);
     }
 
     private static List<Path> children(Path parent) throws IOException {

@@ -1,11 +1,15 @@
 package dev.lockstep.cluster.schedule;
 
+import dev.lockstep.backup.Retention;
 import dev.lockstep.cluster.catalog.Names;
 import java.time.DateTimeException;
 import java.time.Duration;
+import java.time.Instant;
 import java.time.ZoneId;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.function.Function;
 
 /// Recurring work on a target. A target has at most one schedule of each kind.
 ///
@@ -21,11 +25,9 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
     /// The retention, with the meaning of the options of `backup prune`.
     ///
     /// @param zone the ID of the time zone of days, weeks and months, which is the same on whichever host runs
-    public record Keep(int last, int daily, int weekly, int monthly, String zone) {
+    public record Keep(Retention retention, String zone) {
         public Keep {
-            if (last < 0 || daily < 0 || weekly < 0 || monthly < 0) {
-                throw new IllegalArgumentException("a --keep option must not be negative");
-            }
+            Objects.requireNonNull(retention);
             try {
                 ZoneId _ = ZoneId.of(zone);
             } catch (DateTimeException e) {
@@ -33,9 +35,9 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
             }
         }
 
-        /// Whether there is no rule.
-        public boolean isEmpty() {
-            return last == 0 && daily == 0 && weekly == 0 && monthly == 0;
+        /// Returns the items to keep, oldest first.
+        public <T> List<T> select(List<T> oldestFirst, Function<T, Instant> time) {
+            return retention.select(oldestFirst, time, ZoneId.of(zone));
         }
     }
 

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.schedule.ScheduleIndex.Task;
+import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.InstantSource;
@@ -158,6 +159,16 @@ public final class Scheduler implements AutoCloseable {
         return index.schedules().stream()
                 .map(it -> index.status(it, clock.millis()))
                 .toList();
+    }
+
+    /// Returns one schedule with its runs, without I/O.
+    public ScheduleStatus status(ClusterView view, Schedule schedule) {
+        return index(view).status(schedule, clock.millis());
+    }
+
+    /// Returns the commands for the host's monitor.
+    public List<Command<?>> commands() {
+        return new ScheduleCommands(store, this).commands();
     }
 
     private ScheduleIndex index(ClusterView view) {

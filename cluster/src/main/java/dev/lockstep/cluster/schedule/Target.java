@@ -3,6 +3,7 @@ package dev.lockstep.cluster.schedule;
 import dev.lockstep.cluster.catalog.Names;
 import java.util.Locale;
 import java.util.Objects;
+import org.jspecify.annotations.Nullable;
 
 /// What a schedule applies to.
 ///
@@ -28,6 +29,14 @@ public record Target(Type type, String name) {
     public Target {
         Objects.requireNonNull(type);
         Objects.requireNonNull(name);
+    }
+
+    /// Returns the target of a command: a volume, a guest, or else [#ALL].
+    static Target of(@Nullable String volume, @Nullable String guest) {
+        if (volume != null && guest != null) {
+            throw new IllegalArgumentException("a schedule applies to a volume or to a guest, not to both");
+        }
+        return volume != null ? volume(volume) : guest != null ? guest(guest) : ALL;
     }
 
     public static Target volume(String name) {

@@ -9,6 +9,8 @@ import dev.lockstep.cluster.guest.GuestHost;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.snapshot.SnapshotService;
+import dev.lockstep.cluster.snapshot.Snapshots;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
@@ -43,6 +45,8 @@ public final class ClusterService implements AutoCloseable {
     private final StopGate stopGate;
     private final ClusterShutdown shutdown;
     private final Scheduler scheduler;
+    private final SnapshotPeers snapshotPeers;
+    private final SnapshotService snapshots;
 
     private ClusterService(LocalHost host, NodeHost nodes) {
         this.host = host;
@@ -64,6 +68,8 @@ public final class ClusterService implements AutoCloseable {
                         peers::execute),
                 host.store());
         scheduler = new Scheduler(config.name(), host.store(), guests::definitions);
+        snapshotPeers = new SnapshotPeers(host, nodes, peers);
+        snapshots = new SnapshotService(snapshotPeers, guests, scheduler);
     }
 
     /// Starts the service, and returns when it listens.
@@ -100,8 +106,11 @@ public final class ClusterService implements AutoCloseable {
     }
 
     private void run() throws IOException, InterruptedException {
-        register(new HostCommands(host, peers, workers, guests).commands());
+        register(new HostCommands(host, peers, workers, guests, snapshots, scheduler).commands());
         register(guests.commands());
+        register(snapshots.commands());
+        register(scheduler.commands());
+        register(List.of(snapshotPeers.command()));
         register(List.of(stopGate.command()));
         register(shutdown.commands());
         register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host)));
@@ -118,6 +127,7 @@ public final class ClusterService implements AutoCloseable {
         scrubber.start();
         guests.start();
         shutdown.start();
+        snapshots.start();
         scheduler.start();
     }
 
@@ -151,6 +161,10 @@ public final class ClusterService implements AutoCloseable {
         }
     }
 
+    public Snapshots snapshots() {
+        return snapshots;
+    }
+
     public CatalogStore store() {
         return host.store();
     }
@@ -162,6 +176,7 @@ public final class ClusterService implements AutoCloseable {
     private void stopDeciding() {
         control.close();
         scheduler.close();
+        snapshots.close();
         guests.close();
         shutdown.close();
         planning.close();

@@ -13,6 +13,8 @@ import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.plan.Maintenance;
+import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.snapshot.SnapshotService;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
@@ -75,13 +77,23 @@ final class HostCommands {
     private final Peers peers;
     private final VolumeWorkers workers;
     private final GuestService guests;
+    private final SnapshotService snapshots;
+    private final Scheduler scheduler;
     private final EtcdMembers etcd;
 
-    HostCommands(LocalHost host, Peers peers, VolumeWorkers workers, GuestService guests) {
+    HostCommands(
+            LocalHost host,
+            Peers peers,
+            VolumeWorkers workers,
+            GuestService guests,
+            SnapshotService snapshots,
+            Scheduler scheduler) {
         this.host = host;
         this.peers = peers;
         this.workers = workers;
         this.guests = guests;
+        this.snapshots = snapshots;
+        this.scheduler = scheduler;
         etcd = new EtcdMembers(host);
     }
 
@@ -134,7 +146,8 @@ final class HostCommands {
                         "x-host-report",
                         "Returns this host's part of the status.",
                         Report.class,
-                        it -> RecordJson.tree(workers.report(it.volume()))),
+                        it -> RecordJson.tree(
+                                workers.report(it.volume()).withSnapshots(snapshots.holdings(it.volume())))),
                 new Command<>(
                         "x-host-await-serving",
                         "Waits until this host serves a volume.",
@@ -156,7 +169,8 @@ final class HostCommands {
         Map<String, HostReport> reports = peers.reports(view);
         return new StatusBuilder(
                         host.withNewestRecords(view), reports, host.config().export())
-                .cluster(host.name(), host.fault(view), guests.status(view), etcd.notes(view, reports.keySet()));
+                .cluster(host.name(), host.fault(view), guests.status(view), etcd.notes(view, reports.keySet()))
+                .withSchedules(scheduler.status(view));
     }
 
     private JsonNode etcdMembers() throws IOException, InterruptedException {
@@ -197,12 +211,15 @@ final class HostCommands {
 
     private void drain(Drain request) throws IOException, InterruptedException {
         String name = request.name();
+        // The reports may lack a snapshot that is taken after this.
+        ClusterView seen = host.store().view();
         Map<String, HostReport> reports = request.force() ? Map.of() : reports();
         setMode(name, request.replicas() ? HostRecord.Mode.EVACUATED : HostRecord.Mode.DRAINED, latest -> {
             ClusterView view = HostReport.confirm(latest, reports);
             Optional<String> obstacle = request.replicas()
                     ? Maintenance.evacuationObstacle(view, name)
-                    : Maintenance.drainObstacle(view, name);
+                    : Maintenance.drainObstacle(view, name)
+                            .or(() -> HostReport.copies(seen, reports).soleCopyOn(name));
             if (obstacle.isPresent() && !request.force()) {
                 throw new IOException(obstacle.get() + ", or pass --force");
             }
@@ -211,10 +228,15 @@ final class HostCommands {
 
     /// The member of etcd is removed first, because the command can be repeated only while the catalog has the host.
     private void remove(Remove request) throws IOException, InterruptedException {
+        ClusterView seen = host.store().view();
         Map<String, HostReport> reports = reports();
         ClusterView before = host.store().refresh();
         HostRecord leaving = find(before, request.name());
         checkRemoval(HostReport.confirm(before, reports), request);
+        Optional<String> sole = HostReport.copies(seen, reports).soleCopyOn(request.name());
+        if (sole.isPresent()) {
+            throw new IOException(sole.get());
+        }
         etcd.remove(leaving, request.force());
         setMode(
                 request.name(),

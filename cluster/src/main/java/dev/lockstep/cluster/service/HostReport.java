@@ -4,6 +4,8 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.snapshot.Copies;
+import dev.lockstep.cluster.snapshot.Holdings;
 import dev.lockstep.colo.machine.CopyStatus;
 import java.util.Collection;
 import java.util.Comparator;
@@ -11,6 +13,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Stream;
@@ -21,12 +24,39 @@ import org.jspecify.annotations.Nullable;
 /// @param poolFault null if the pool works
 /// @param volumes the volumes that have a replica or clients on the host, by ID
 /// @param orphans the locations of replicas that the catalog does not assign to the host
+/// @param snapshots the snapshots on the host, by the ID of their volume
 record HostReport(
         long totalBytes,
         long freeBytes,
         @Nullable String poolFault,
         Map<String, VolumeReport> volumes,
-        List<String> orphans) {
+        List<String> orphans,
+        Map<String, Holdings> snapshots) {
+    HostReport {
+        // An earlier release reports none.
+        snapshots = Objects.requireNonNullElse(snapshots, Map.of());
+    }
+
+    HostReport(
+            long totalBytes,
+            long freeBytes,
+            @Nullable String poolFault,
+            Map<String, VolumeReport> volumes,
+            List<String> orphans) {
+        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of());
+    }
+
+    HostReport withSnapshots(Map<String, Holdings> held) {
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, held);
+    }
+
+    /// Returns the copies of snapshots on the hosts that have responded.
+    static Copies copies(ClusterView view, Map<String, HostReport> reports) {
+        Map<String, Map<String, Holdings>> held = new HashMap<>();
+        reports.forEach((host, report) -> held.put(host, report.snapshots()));
+        return new Copies(view, held);
+    }
+
     /// One volume on a host.
     ///
     /// @param failure why its replica does not run; null if it does, or there is none

@@ -46,6 +46,7 @@ final class InPlaceRebuild {
                         host.name(), volume, primary.get().facts())) {
             return;
         }
+        SnapshotGuards.requireElsewhere(peers, latest, volume, host.name());
         LOG.warn(
                 "{}: rebuilding the failed replica on this host from {}, because no other host can take it",
                 volume.name(),

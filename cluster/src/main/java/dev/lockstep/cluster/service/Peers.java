@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -23,6 +24,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -30,7 +32,7 @@ import org.slf4j.LoggerFactory;
 ///
 /// Each call has a connection of its own, so an idle cluster has none.
 final class Peers {
-    private static final Duration TIMEOUT = Duration.ofSeconds(10);
+    static final Duration TIMEOUT = Duration.ofSeconds(10);
 
     /// The time-out for a host without a lease, which probably does not respond.
     private static final Duration OFFLINE_TIMEOUT = Duration.ofSeconds(2);
@@ -65,14 +67,37 @@ final class Peers {
 
     private JsonNode execute(HostRecord host, String command, ObjectNode arguments, Duration timeout)
             throws IOException, InterruptedException {
-        if (host.name().equals(self.name())) {
-            return local.execute(command, arguments);
+        try (Connection connection = connect(host, Collections.min(List.of(timeout, TIMEOUT)))) {
+            return connection.execute(command, arguments, timeout);
         }
+    }
+
+    /// Connects to a host, for several commands.
+    Connection connect(HostRecord host, Duration timeout) throws IOException, InterruptedException {
         Address address = Address.parse(host.monitor());
-        Duration connectTimeout = Collections.min(List.of(timeout, TIMEOUT));
-        try (QmpClient client = QmpClient.connect(
-                address, connectTimeout, self.config().tls().client(address), new QmpClient.Listener() {})) {
-            return client.execute(command, arguments, timeout);
+        return new Connection(
+                local,
+                host.name().equals(self.name())
+                        ? null
+                        : QmpClient.connect(
+                                address, timeout, self.config().tls().client(address), new QmpClient.Listener() {}));
+    }
+
+    /// A connection to a host's monitor.
+    ///
+    /// @param client null for this host
+    record Connection(QmpServer local, @Nullable QmpClient client) implements SnapshotHost.Connection {
+        @Override
+        public JsonNode execute(String command, ObjectNode arguments, Duration timeout)
+                throws IOException, InterruptedException {
+            return client == null ? local.execute(command, arguments) : client.execute(command, arguments, timeout);
+        }
+
+        @Override
+        public void close() {
+            if (client != null) {
+                client.close();
+            }
         }
     }
 

@@ -13,6 +13,7 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.Reachability;
+import dev.lockstep.cluster.snapshot.Copies;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -34,6 +35,7 @@ final class StatusBuilder {
     private final Address export;
     private final Placement placement;
     private final Reachability links;
+    private final Copies snapshots;
 
     /// @param reports the reports of the hosts that have responded
     /// @param export the address at which this host serves the volumes
@@ -43,6 +45,7 @@ final class StatusBuilder {
         this.export = export;
         placement = new Placement(view);
         links = new Reachability(view);
+        snapshots = HostReport.copies(view, reports);
     }
 
     /// Returns the status of the cluster.
@@ -76,6 +79,7 @@ final class StatusBuilder {
                 hosts,
                 volumes,
                 guests,
+                List.of(),
                 attention);
     }
 
@@ -152,7 +156,8 @@ final class StatusBuilder {
     private String removal(String host) {
         ClusterView confirmed = HostReport.confirm(view, reports);
         if (!view.isCurrent()
-                || Maintenance.removalObstacle(confirmed, host, true).isPresent()) {
+                || Maintenance.removalObstacle(confirmed, host, true).isPresent()
+                || snapshots.soleCopyOn(host).isPresent()) {
             return "";
         }
         return ", or run `lockstep cluster remove %s%s` if it is permanently lost"
@@ -194,6 +199,7 @@ final class StatusBuilder {
                 scrub.health(health) == VolumeStatus.Health.HEALTHY
                         && members.size() == volume.replicas()
                         && volume.hosts().size() == volume.replicas()
+                        && snapshots.isSettled(volume)
                         && sizeBytes >= volume.sizeBytes(),
                 members,
                 scrub.status(),
@@ -257,6 +263,7 @@ final class StatusBuilder {
                 .forEach(reason -> notes.add("on %s: %s".formatted(host, reason))));
         LinkWatch.note(view, links, volume).ifPresent(notes::add);
         ReplicaSpace.volumeNote(volume, reports).ifPresent(notes::add);
+        notes.addAll(snapshots.notes(volume));
         if (view.isCurrent()
                 && volume.origin() == null
                 && health != VolumeStatus.Health.UNAVAILABLE

@@ -13,6 +13,8 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.schedule.ScheduleIndex;
+import dev.lockstep.cluster.snapshot.SnapshotIndex;
 import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -37,6 +39,12 @@ final class VolumeCommands {
     private static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(1);
 
     private record Named(@Argument("The volume's name.") String name) {}
+
+    private record Delete(
+            @Argument("The volume's name.") String name,
+
+            @Argument(value = "Delete its snapshots too.", otherwise = "false")
+            boolean snapshots) {}
 
     private record Create(
             @Argument("The volume's name.") String name,
@@ -147,8 +155,8 @@ final class VolumeCommands {
                 Command.action(
                         "volume-delete",
                         "Deletes a volume that has no clients.",
-                        Named.class,
-                        it -> host.attempt("delete the volume", it.name(), () -> delete(it.name()))),
+                        Delete.class,
+                        it -> host.attempt("delete the volume", it.name(), () -> delete(it.name(), it.snapshots()))),
                 new Command<>(
                         "x-host-verify", "Runs `colo-verify` on this host's replica.", Verify.class, this::verifyHere),
                 new Command<>(
@@ -392,10 +400,11 @@ final class VolumeCommands {
                         : VerifyRequest.preferring(request.offset(), request.prefer())));
     }
 
-    private void delete(String name) throws IOException, InterruptedException {
+    private void delete(String name, boolean withSnapshots) throws IOException, InterruptedException {
         ClusterView before = host.store().refresh();
         VolumeRecord volume = find(before, name);
         requireNoGuest(before, name);
+        SnapshotGuards.requireDeletable(before, volume, withSnapshots);
         VolumeStatus _ = poll(name, it -> it.clients() == 0, DISCONNECT_TIMEOUT);
         // A host that has lost etcd has no lease, but still serves its clients.
         Map<String, HostReport> reports = peers.reports(before, volume, _ -> true);
@@ -411,9 +420,11 @@ final class VolumeCommands {
                 throw new IOException("it has clients on %s; disconnect them first".formatted(other.name()));
             }
         }
+        HostReport.copies(before, reports).requireNoClients(new SnapshotIndex(before.catalog()).of(volume));
         ClusterView _ = host.store().update(view -> {
             requireNoGuest(view, name);
-            return new CatalogEdit()
+            SnapshotGuards.requireDeletable(view, volume, withSnapshots);
+            return ScheduleIndex.removeWith(view.catalog(), volume, new CatalogEdit())
                     .delete(VolumeSettings.key(volume))
                     .delete(view.catalog()
                             .current(volume)

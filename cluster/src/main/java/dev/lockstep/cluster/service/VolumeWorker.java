@@ -186,7 +186,8 @@ final class VolumeWorker {
         Optional<NodeFacts> facts = report.map(HostReport.NodeReport::facts);
         // A switchover would interrupt a resync.
         Optional<String> writer = report.filter(it -> it.resyncs().isEmpty()).flatMap(_ -> following.writer());
-        Optional<Step> step = facts.flatMap(it -> ReplicaRules.next(view, lost.get(), host.name(), volume, it, writer));
+        Optional<Step> step = facts.flatMap(it -> ReplicaRules.next(
+                view, lost.get(), host.name(), SnapshotGuards.withSources(peers, view, volume, it), it, writer));
         if (step.isEmpty()) {
             return facts.filter(it -> isSettled(view, volume, it)).isPresent() ? SETTLED_INTERVAL : INTERVAL;
         }
@@ -270,6 +271,7 @@ final class VolumeWorker {
                             latest, host.name(), volume, primary.get().facts())) {
                 return;
             }
+            SnapshotGuards.requireRebuilt(peers, latest, volume);
             // A primary of release ab7866c3 reports neither its copy nor its lineage.
             if (primary.get().copy() != null) {
                 SurplusCheck.requireCovered(host, peers, volume, recorded.get().primary());

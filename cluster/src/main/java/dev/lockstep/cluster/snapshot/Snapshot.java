@@ -5,6 +5,7 @@ import java.time.Instant;
 import java.util.List;
 import java.util.Locale;
 import java.util.Objects;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /// A complete snapshot of one volume, as the catalog stores it.
@@ -29,6 +30,8 @@ public record Snapshot(
         Owner owner,
         boolean quiesced,
         @Nullable GuestPart guest) {
+    private static final Pattern ID = Pattern.compile("[0-9a-f]{32}");
+
     /// What has taken a snapshot, and deletes it. The names are stored in the catalog.
     public enum Owner {
         USER,
@@ -57,11 +60,17 @@ public record Snapshot(
     }
 
     public Snapshot {
-        Names.checkLabel("snapshot ID", id);
+        if (!isId(id)) {
+            throw new IllegalArgumentException("%s is not the ID of a snapshot".formatted(Names.quote(id)));
+        }
         Names.checkLabel("snapshot name", name);
         Names.checkVolume(volume);
         Names.checkLabel("volume ID", volumeId);
         Objects.requireNonNull(owner);
+    }
+
+    static boolean isId(String text) {
+        return ID.matcher(text).matches();
     }
 
     /// Returns `VOLUME@NAME`, which is also the name of its export.

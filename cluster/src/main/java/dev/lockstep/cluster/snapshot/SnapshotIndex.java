@@ -18,6 +18,7 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.Optional;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// Looks up the snapshots in one version of the catalog, without I/O. Immutable.
 ///
@@ -156,11 +157,14 @@ public record SnapshotIndex(Catalog catalog) {
 
     /// Returns the holders of the pins of a snapshot.
     public static List<String> holders(ClusterView view, Snapshot snapshot) {
-        return view.catalog().records(pinKey(snapshot, ""), Pin.class).values().stream()
+        Stream<String> pins = view.catalog().records(pinKey(snapshot, ""), Pin.class).values().stream()
                 .filter(it -> it.holds(view))
-                .map(Pin::holder)
-                .distinct()
-                .toList();
+                .map(Pin::holder);
+        Stream<String> revert = new SnapshotIndex(view.catalog())
+                .volumeOf(snapshot).stream()
+                        .filter(it -> Reverts.targets(view, it).contains(snapshot.id()))
+                        .map(_ -> Reverts.HOLDER);
+        return Stream.concat(pins, revert).distinct().toList();
     }
 
     /// Rejects pinned snapshots with a message that names the holder.

@@ -17,6 +17,7 @@ import dev.lockstep.colo.volume.SharedServer;
 import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.Json;
@@ -269,6 +270,14 @@ public final class NodeHost implements AutoCloseable {
     /// Whether this host has a route to the primary of a volume, and new clients see at least this size.
     public boolean serves(String volume, long minBytes) {
         return find(volume).filter(entry -> entry.volume().serves(minBytes)).isPresent();
+    }
+
+    /// Serves exports whose names are not those of volumes, such as snapshots.
+    ///
+    /// @param forPeers the exports on the replication listener
+    public void serveOthers(Exports forClients, Exports forPeers) {
+        clients.setOthers(forClients);
+        peers.setOthers(forPeers);
     }
 
     /// Returns the URI at which the clients of this host find a volume.

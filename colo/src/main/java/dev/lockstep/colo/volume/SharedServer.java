@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.stream.Stream;
 
 /// An NBD server that volumes join and leave while it runs. The part of an export's name before the first slash
 /// selects the volume. Thread-safe.
@@ -22,6 +23,7 @@ public final class SharedServer {
     private final boolean exclusive;
     private final NbdServer server;
     private final Map<String, Exports> volumes = new ConcurrentSkipListMap<>();
+    private volatile Exports others = Exports.of();
     private volatile Address address;
 
     private SharedServer(Address address, PairTls tls, boolean exclusive) {
@@ -46,19 +48,20 @@ public final class SharedServer {
     private final class Router implements Exports {
         @Override
         public Answer resolve(String name) {
-            Exports volume = volumes.get(key(name));
-            return volume == null ? Refused.absent(name) : volume.resolve(name);
+            return volumes.getOrDefault(key(name), others).resolve(name);
         }
 
         @Override
         public List<Export> list() {
-            return volumes.values().stream().flatMap(it -> it.list().stream()).toList();
+            return Stream.concat(volumes.values().stream(), Stream.of(others))
+                    .flatMap(it -> it.list().stream())
+                    .toList();
         }
 
         @Override
         public Attachment attach(Export export, Runnable hangUp) {
-            Exports volume = volumes.get(key(export.name()));
-            if (volume == null) {
+            Exports volume = volumes.getOrDefault(key(export.name()), others);
+            if (volume.equals(others) && volume.resolve(export.name()) instanceof Refused) {
                 hangUp.run();
                 return Exports.super.attach(export, hangUp);
             }
@@ -94,6 +97,11 @@ public final class SharedServer {
     /// Serves the exports of a volume.
     public void add(String volume, Exports exports) {
         volumes.put(key(volume), exports);
+    }
+
+    /// Serves the names that select no volume.
+    public void setOthers(Exports exports) {
+        others = exports;
     }
 
     /// Refuses new clients of a volume and disconnects its present ones. Their requests continue without a reply.

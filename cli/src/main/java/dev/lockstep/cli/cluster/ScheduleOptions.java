@@ -1,0 +1,71 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.Retention;
+import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.RetentionOptions;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.qmp.Json;
+import java.time.Duration;
+import java.time.ZoneId;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// The target, the interval and the retention of a schedule of any kind.
+final class ScheduleOptions {
+    /// What a schedule applies to.
+    static final class TargetOptions {
+        @Parameters(index = "0", arity = "0..1", paramLabel = "NAME", description = "The volume, or the guest.")
+        private @Nullable String name;
+
+        @Option(names = "--guest", description = "NAME is a guest, whose volumes are taken at one instant.")
+        private boolean guest;
+
+        @Option(
+                names = "--all",
+                description =
+                        "Instead of NAME: each guest and each other volume, including later ones, unless it has its own schedule.")
+        private boolean all;
+
+        /// Returns the arguments `volume` and `guest` of a QMP command.
+        ObjectNode arguments() {
+            if (all ? name != null || guest : name == null) {
+                throw new UsageError("pass a volume's name, --guest with a guest's name, or --all");
+            }
+            return all ? Json.object() : Json.object().put(guest ? "guest" : "volume", name);
+        }
+    }
+
+    @Mixin
+    private TargetOptions target = new TargetOptions();
+
+    @Option(
+            names = "--every",
+            required = true,
+            paramLabel = "TIME",
+            converter = Converters.Interval.class,
+            description = "The interval, in seconds or with the unit m, h or d. The first run begins at once.")
+    private Duration interval = Duration.ZERO;
+
+    @Mixin
+    private RetentionOptions keep = new RetentionOptions();
+
+    /// Returns the argument `schedule` of a QMP command. Days, weeks and months are those of this host's time
+    /// zone.
+    ObjectNode arguments() {
+        Retention retention = keep.retention();
+        if (interval.toNanosPart() != 0) {
+            throw new UsageError("--every takes whole seconds");
+        }
+        return target.arguments()
+                .put("interval", interval.toSeconds())
+                .put("keep-last", retention.last())
+                .put("keep-hourly", retention.hourly())
+                .put("keep-daily", retention.daily())
+                .put("keep-weekly", retention.weekly())
+                .put("keep-monthly", retention.monthly())
+                .put("zone", ZoneId.systemDefault().getId());
+    }
+}

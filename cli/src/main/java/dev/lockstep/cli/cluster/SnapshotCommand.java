@@ -1,0 +1,194 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.qmp.ErrorClass;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpException;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep snapshot`.
+///
+/// @hidden
+@Command(
+        name = "snapshot",
+        description = "Take snapshots of a cluster's volumes and guests, and revert to them.",
+        subcommands = {
+            SnapshotCommand.Create.class,
+            SnapshotCommand.ListAll.class,
+            SnapshotCommand.Revert.class,
+            SnapshotCommand.Delete.class,
+            SnapshotScheduleCommand.class
+        },
+        footer = {
+            "",
+            "The commands run on any host. Every host serves every snapshot read-only, as",
+            "nbd+unix:///VOLUME@NAME?socket=/run/lockstep/cluster.sock.",
+            "",
+            "Examples:",
+            "  lockstep snapshot create vm1@before",
+            "  lockstep snapshot revert vm1@before"
+        })
+public final class SnapshotCommand implements Callable<Integer> {
+    @Override
+    public Integer call() {
+        throw new UsageError("a command is required: create, list, revert, delete or schedule");
+    }
+
+    /// Runs a command that the service of an earlier release lacks.
+    static JsonNode execute(ClusterClient client, String command, ObjectNode arguments)
+            throws IOException, InterruptedException {
+        try {
+            return client.execute(command, arguments);
+        } catch (QmpException e) {
+            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
+                throw new IOException(
+                        "cannot use snapshots: the service of this host runs an earlier release; upgrade Lockstep, and restart the service",
+                        e);
+            }
+            throw e;
+        }
+    }
+
+    private static String table(JsonNode result) throws IOException {
+        List<SnapshotStatus> snapshots = RecordJson.readAll(result, SnapshotStatus.class);
+        return snapshots.isEmpty()
+                ? "There are no snapshots."
+                : StatusText.table(
+                        snapshots,
+                        it -> Json.object()
+                                .put("SNAPSHOT", it.volume() + "@" + it.name())
+                                .put("TIME", it.time())
+                                .put("SIZE", Sizes.human(it.sizeBytes()))
+                                .put("USED", Sizes.human(it.usedBytes()))
+                                .put("COPIES", it.copies() + "/" + it.replicas())
+                                .put("OWNER", it.owner().toString())
+                                .put(
+                                        "GUEST",
+                                        it.guest() == null ? "-" : it.guest() + (it.quiesced() ? " (quiesced)" : ""))
+                                .put("PINNED-BY", it.pinnedBy().isEmpty() ? "-" : String.join(", ", it.pinnedBy())));
+    }
+
+    /// A command that acts on the snapshot of a volume or of a guest.
+    abstract static class Named extends ClientCommand {
+        @Parameters(index = "0", paramLabel = "VOLUME@NAME", description = "The snapshot.")
+        String name = "";
+
+        @Option(names = "--guest", description = "The snapshot is GUEST@NAME, with all volumes of that guest.")
+        private boolean guest;
+
+        final ObjectNode arguments() {
+            return Json.object().put("name", name).put("guest", guest);
+        }
+    }
+
+    @Command(
+            name = "create",
+            description = {
+                "Take a snapshot, while clients keep writing.",
+                "",
+                "It is crash-consistent. Several snapshots with the same NAME are taken at one instant."
+            },
+            footer = {
+                "",
+                "Examples:",
+                "  lockstep snapshot create data@monday log@monday",
+                "  lockstep snapshot create --guest --quiesce vm1@before"
+            })
+    static final class Create extends ClientCommand {
+        @Parameters(arity = "1..*", paramLabel = "VOLUME@NAME", description = "The volume, and the snapshot's name.")
+        private List<String> names = new ArrayList<>();
+
+        @Option(
+                names = "--guest",
+                description = "Take GUEST@NAME: all volumes of that guest, its definition and its firmware state.")
+        private boolean guest;
+
+        @Option(names = "--quiesce", description = "With --guest, freeze its file systems through the guest agent.")
+        private boolean quiesce;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            ObjectNode arguments = Json.object().put("guest", guest).put("quiesce", quiesce);
+            names.forEach(arguments.putArray("names")::add);
+            JsonNode created = execute(client, "snapshot-create", arguments);
+            print(created, table(created));
+        }
+    }
+
+    @Command(
+            name = "list",
+            description = {
+                "List the snapshots, oldest first.",
+                "",
+                "USED is the space on each host for the data that was overwritten between a snapshot and the next."
+            },
+            footer = {"", "Example:", "  lockstep snapshot list vm1"})
+    static final class ListAll extends ClientCommand {
+        @Parameters(arity = "0..1", paramLabel = "VOLUME", description = "List only the snapshots of this volume.")
+        private @Nullable String name;
+
+        @Option(names = "--guest", description = "List the snapshots of the guest with that name, or of all guests.")
+        private boolean guest;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            ObjectNode arguments = Json.object().put("guest", guest);
+            JsonNode all = execute(client, "snapshot-list", name == null ? arguments : arguments.put("name", name));
+            print(all, table(all));
+        }
+    }
+
+    @Command(
+            name = "revert",
+            description = {
+                "Return a volume or a guest to a snapshot. Data that no snapshot has is lost.",
+                "",
+                "The volumes must have no clients, and their guest must be stopped. Newer snapshots are kept."
+                        + " The cluster completes a revert even if this command or a host fails."
+            },
+            footer = {"", "Example:", "  lockstep snapshot revert vm1@before"})
+    static final class Revert extends Named {
+        @Option(
+                names = "--abandon",
+                description =
+                        "End a revert that cannot complete, as when the snapshot is lost. The volumes then serve partly reverted data.")
+        private boolean abandon;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            JsonNode _ = execute(client, "snapshot-revert", arguments().put("abandon", abandon));
+            print(
+                    Json.object().put(abandon ? "abandoned" : "reverted", name),
+                    (abandon ? "Abandoned the revert to %s." : "Reverted to %s.").formatted(name));
+        }
+    }
+
+    @Command(
+            name = "delete",
+            description = {
+                "Delete a snapshot, permanently.",
+                "",
+                "The command is rejected while a client, a clone, a backup or a revert uses it."
+            },
+            footer = {"", "Example:", "  lockstep snapshot delete vm1@before"})
+    static final class Delete extends Named {
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            JsonNode _ = execute(client, "snapshot-delete", arguments());
+            print(Json.object().put("deleted", name), "Deleted %s.".formatted(name));
+        }
+    }
+}

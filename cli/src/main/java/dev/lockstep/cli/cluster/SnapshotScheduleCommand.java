@@ -1,0 +1,88 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.concurrent.Callable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+
+/// `lockstep snapshot schedule`.
+@Command(
+        name = "schedule",
+        description = "Take snapshots at an interval, and delete the old ones.",
+        subcommands = {
+            SnapshotScheduleCommand.Configure.class,
+            SnapshotScheduleCommand.ListAll.class,
+            SnapshotScheduleCommand.Remove.class
+        },
+        footer = {"", "Example:", "  lockstep snapshot schedule set vm1 --every 1h --keep-last 24 --keep-daily 7"})
+final class SnapshotScheduleCommand implements Callable<Integer> {
+    private static final String KIND = "snapshot";
+
+    @Override
+    public Integer call() {
+        throw new UsageError("a command is required: set, list or remove");
+    }
+
+    @Command(
+            name = "set",
+            description = {
+                "Add the schedule of a volume or a guest, or replace it.",
+                "",
+                "Each run deletes the scheduled snapshots that no --keep option selects, unless they are in use."
+            },
+            footer = {"", "Example:", "  lockstep snapshot schedule set --guest vm1 --quiesce --every 1d --keep-daily 7"
+            })
+    static final class Configure extends ClientCommand {
+        @Mixin
+        private ScheduleOptions schedule = new ScheduleOptions();
+
+        @Option(names = "--quiesce", description = "Freeze the file systems of guests through their guest agent.")
+        private boolean quiesce;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            JsonNode status = SnapshotCommand.execute(
+                    client,
+                    "snapshot-schedule",
+                    Json.object().put("quiesce", quiesce).set("schedule", schedule.arguments()));
+            print(status, ScheduleText.of(RecordJson.read(status, ScheduleStatus.class)));
+        }
+    }
+
+    @Command(
+            name = "list",
+            description = "List the schedules, with the last success and the last error of each.",
+            footer = {"", "Example:", "  lockstep snapshot schedule list"})
+    static final class ListAll extends ClientCommand {
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            JsonNode all = SnapshotCommand.execute(
+                    client, "schedule-list", Json.object().put("kind", KIND));
+            print(all, ScheduleText.of(RecordJson.readAll(all, ScheduleStatus.class)));
+        }
+    }
+
+    @Command(
+            name = "remove",
+            description = "Remove a schedule. Its snapshots are kept.",
+            footer = {"", "Example:", "  lockstep snapshot schedule remove vm1"})
+    static final class Remove extends ClientCommand {
+        @Mixin
+        private ScheduleOptions.TargetOptions target = new ScheduleOptions.TargetOptions();
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            ObjectNode arguments = target.arguments().put("kind", KIND);
+            JsonNode _ = SnapshotCommand.execute(client, "schedule-remove", arguments);
+            print(Json.object().set("removed", arguments), "Removed the schedule. Its snapshots are kept.");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import java.io.IOException;
+import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.SortedMap;
+import java.util.TreeMap;
+import java.util.function.Predicate;
+import java.util.stream.Collectors;
+
+/// Which hosts have which snapshots, and what follows from that. It does no I/O.
+///
+/// @param reports the holdings by the volume's ID, of each host that has responded
+///
+/// @hidden
+public record Copies(ClusterView view, Map<String, Map<String, Holdings>> reports) {
+    private static final int NAMES_MAX = 10;
+
+    /// Lists snapshots for a message, and abbreviates a long list.
+    public static String names(List<Snapshot> snapshots) {
+        String first =
+                snapshots.stream().limit(NAMES_MAX).map(Snapshot::fullName).collect(Collectors.joining(", "));
+        return snapshots.size() > NAMES_MAX ? "%s and %d more".formatted(first, snapshots.size() - NAMES_MAX) : first;
+    }
+
+    private SortedMap<String, Holdings> holdings(String volumeId) {
+        SortedMap<String, Holdings> byHost = new TreeMap<>();
+        reports.forEach(
+                (host, volumes) -> Optional.ofNullable(volumes.get(volumeId)).ifPresent(it -> byHost.put(host, it)));
+        return byHost;
+    }
+
+    /// Returns the space of each copy of a snapshot, by host.
+    SortedMap<String, Long> usedBytes(String volumeId, String id) {
+        SortedMap<String, Long> byHost = new TreeMap<>();
+        holdings(volumeId)
+                .forEach((host, holdings) -> Optional.ofNullable(holdings.usedBytes())
+                        .map(it -> it.get(id))
+                        .ifPresent(it -> byHost.put(host, it)));
+        return byHost;
+    }
+
+    List<String> holders(Snapshot snapshot) {
+        return List.copyOf(usedBytes(snapshot.volumeId(), snapshot.id()).keySet());
+    }
+
+    /// Whether each host that may have a replica of a volume has reported on it.
+    boolean areAllKnown(VolumeRecord volume) {
+        Map<String, Holdings> byHost = holdings(volume.id());
+        return view.catalog().presentHosts().stream()
+                .filter(it -> volume.involves(it.name()))
+                .map(it -> byHost.get(it.name()))
+                .allMatch(it -> it != null && it.usedBytes() != null);
+    }
+
+    /// Returns the snapshots of a volume of which the chosen hosts have fewer copies than a number.
+    public List<Snapshot> fewerThan(int count, VolumeRecord volume, Predicate<String> chosen) {
+        return new SnapshotIndex(view.catalog())
+                .of(volume).stream()
+                        .filter(it -> holders(it).stream().filter(chosen).count() < count)
+                        .toList();
+    }
+
+    /// Returns the snapshots that are not yet on the requested number of the volume's own hosts.
+    public List<Snapshot> lacking(VolumeRecord volume) {
+        return fewerThan(volume.replicas(), volume, volume.hosts()::contains);
+    }
+
+    /// Whether no snapshot of a volume remains to be copied. A lost one cannot be.
+    public boolean isSettled(VolumeRecord volume) {
+        return lacking(volume).stream().allMatch(it -> holders(it).isEmpty());
+    }
+
+    /// Returns why the cluster cannot do without a host: no other has one of its volumes' snapshots.
+    public Optional<String> soleCopyOn(String host) {
+        List<Snapshot> sole = view.catalog().volumes().values().stream()
+                .filter(volume -> volume.involves(host))
+                .flatMap(volume -> fewerThan(1, volume, it -> !it.equals(host)).stream())
+                .toList();
+        return sole.isEmpty()
+                ? Optional.empty()
+                : Optional.of("it may have the only copy of %s; let the cluster copy that from it, or delete that"
+                        .formatted(names(sole)));
+    }
+
+    /// Returns the hosts that have clients of a snapshot.
+    List<String> readers(Snapshot snapshot) {
+        return holdings(snapshot.volumeId()).entrySet().stream()
+                .filter(it -> it.getValue().exported().contains(snapshot.id()))
+                .map(Map.Entry::getKey)
+                .toList();
+    }
+
+    /// Rejects snapshots that have clients.
+    public void requireNoClients(List<Snapshot> snapshots) throws IOException {
+        for (Snapshot snapshot : snapshots) {
+            if (!readers(snapshot).isEmpty()) {
+                throw new IOException("%s has clients on %s; disconnect them first"
+                        .formatted(snapshot.fullName(), String.join(", ", readers(snapshot))));
+            }
+        }
+    }
+
+    /// Returns what needs attention about the snapshots of a volume, one message each.
+    public List<String> notes(VolumeRecord volume) {
+        List<String> notes = new ArrayList<>();
+        List<Snapshot> absent = fewerThan(1, volume, _ -> true);
+        List<Snapshot> lacking = new ArrayList<>(lacking(volume));
+        lacking.removeAll(absent);
+        if (!lacking.isEmpty()) {
+            notes.add("snapshots with fewer than %d copies: %s".formatted(volume.replicas(), names(lacking)));
+        }
+        if (!absent.isEmpty()) {
+            notes.add((areAllKnown(volume)
+                            ? "every copy of %s is lost; run `lockstep snapshot delete`"
+                            : "no running replica has %s; bring back the other replicas, or run `lockstep snapshot delete`")
+                    .formatted(names(absent)));
+        }
+        holdings(volume.id())
+                .forEach((host, holdings) -> Optional.ofNullable(holdings.error())
+                        .ifPresent(it -> notes.add("snapshots on %s: %s".formatted(host, it))));
+        notes.addAll(Reverts.notes(view, volume));
+        return notes;
+    }
+
+    SnapshotStatus status(Snapshot snapshot) {
+        SortedMap<String, Long> used = usedBytes(snapshot.volumeId(), snapshot.id());
+        return new SnapshotStatus(
+                snapshot.volume(),
+                snapshot.name(),
+                snapshot.id(),
+                snapshot.time().truncatedTo(ChronoUnit.SECONDS).toString(),
+                snapshot.sizeBytes(),
+                used.values().stream().mapToLong(it -> it).max().orElse(0),
+                used.size(),
+                new SnapshotIndex(view.catalog())
+                        .volumeOf(snapshot)
+                        .map(VolumeRecord::replicas)
+                        .orElse(0),
+                List.copyOf(used.keySet()),
+                snapshot.owner(),
+                snapshot.guest() == null ? null : snapshot.guest().name(),
+                snapshot.quiesced(),
+                SnapshotIndex.holders(view, snapshot));
+    }
+}

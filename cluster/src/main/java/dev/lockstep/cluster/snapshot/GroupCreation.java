@@ -1,0 +1,232 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.Definition;
+import dev.lockstep.cluster.guest.FrozenGuest;
+import dev.lockstep.cluster.snapshot.ReplicaCommands.Step;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.TreeSet;
+import org.jspecify.annotations.Nullable;
+
+/// Takes one group of snapshots. Each attempt has a new ID, which is pending in the catalog before a replica
+/// receives it, so [SnapshotCleaner] finds whatever an interrupted attempt leaves.
+///
+/// @param guest null unless the volumes are a guest's
+/// @param freezes whether the guest runs on this host, and its file systems are to be frozen
+record GroupCreation(
+        SnapshotHost host,
+        SnapshotCleaner cleaner,
+        List<String> volumeNames,
+        String name,
+        Snapshot.Owner owner,
+        @Nullable Definition guest,
+        boolean freezes) {
+    /// A transaction changes two keys for each volume, and stores a definition.
+    private static final int VOLUMES_MAX = CatalogEdit.KEYS_MAX / 2 - 1;
+
+    private static final int ATTEMPTS = 3;
+    private static final Duration RETRY_TIMEOUT = Duration.ofSeconds(45);
+    private static final Duration TURN_TIMEOUT = Duration.ofSeconds(60);
+
+    /// The value of a pending snapshot's key.
+    ///
+    /// @param host the host that takes it
+    record Pending(String host) {}
+
+    /// A failure of the replicas, which another attempt may overcome.
+    private static final class AttemptException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        AttemptException(IOException cause) {
+            super(cause.getMessage(), cause);
+        }
+    }
+
+    /// Another group has one of the volumes.
+    private static final class BusyException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        BusyException() {
+            super("other snapshots of the volume are being taken; try again");
+        }
+    }
+
+    SnapshotGroup run() throws IOException, InterruptedException {
+        Names.checkLabel("snapshot name", name);
+        if (volumeNames.isEmpty() || volumeNames.size() > VOLUMES_MAX) {
+            throw new IOException(
+                    "a snapshot needs 1 to %d volumes, not %d".formatted(VOLUMES_MAX, volumeNames.size()));
+        }
+        ClusterView view = host.store().refresh();
+        if (view.fault() != null) {
+            throw new IOException(view.fault());
+        }
+        List<VolumeRecord> volumes = new ArrayList<>();
+        for (String volume : new TreeSet<>(volumeNames)) {
+            volumes.add(view.catalog().select(volume));
+        }
+        check(view, volumes);
+        long deadline = System.nanoTime() + RETRY_TIMEOUT.toNanos();
+        for (int attempt = 1; ; attempt++) {
+            String id = Names.randomId() + Names.randomId();
+            cleaner.begin(id);
+            try (Primaries primaries = Primaries.connect(host, volumes, id)) {
+                return attempt(primaries, volumes, id);
+            } catch (AttemptException e) {
+                if (attempt == ATTEMPTS || System.nanoTime() - deadline > 0) {
+                    throw e;
+                }
+            } finally {
+                cleaner.end(id);
+            }
+        }
+    }
+
+    private void check(ClusterView view, List<VolumeRecord> volumes) throws IOException {
+        Optional<String> obstacle = Feature.SNAPSHOTS.obstacle(view);
+        if (obstacle.isPresent()) {
+            throw new IOException(obstacle.get());
+        }
+        for (VolumeRecord volume : volumes) {
+            if (view.catalog().current(volume).filter(it -> it.origin() == null).isEmpty()) {
+                throw new IOException("the volume %s is being created or deleted; see `lockstep volume list`"
+                        .formatted(volume.name()));
+            }
+            if (new SnapshotIndex(view.catalog()).find(volume, name).isPresent()) {
+                throw new IOException(
+                        "%s@%s exists; choose another name, or delete it first".formatted(volume.name(), name));
+            }
+            if (!Reverts.targets(view, volume).isEmpty()) {
+                throw new IOException(
+                        "the volume %s is being reverted; try again when that is complete".formatted(volume.name()));
+            }
+        }
+    }
+
+    private SnapshotGroup attempt(Primaries primaries, List<VolumeRecord> volumes, String id)
+            throws IOException, InterruptedException {
+        long version = begin(volumes, id);
+        long timeMs;
+        Map<String, Long> sizes;
+        boolean committed = false;
+        try {
+            step(() -> primaries.run(Step.PREPARE, version));
+            try (FrozenGuest frozen = freezes && guest != null ? FrozenGuest.freeze(guest) : null) {
+                step(() -> primaries.run(Step.HOLD, 0));
+                timeMs = System.currentTimeMillis();
+                step(() -> primaries.run(Step.CUT, 0));
+                if (frozen != null) {
+                    frozen.thaw();
+                }
+            }
+            try {
+                sizes = primaries.commit();
+            } catch (IOException e) {
+                throw new AttemptException(e);
+            }
+            committed = true;
+        } finally {
+            if (!committed) {
+                primaries.abort();
+            }
+        }
+        Snapshot.GuestPart part = guest == null
+                ? null
+                : new Snapshot.GuestPart(
+                        guest.name(),
+                        SnapshotIndex.hash(guest),
+                        volumes.stream().map(VolumeRecord::name).toList());
+        List<Snapshot> snapshots = new ArrayList<>();
+        for (VolumeRecord volume : volumes) {
+            Long size = sizes.get(volume.id());
+            if (size == null) {
+                throw new AttemptException(
+                        new IOException("the primary of %s has not stored it; see `lockstep volume status %1$s`"
+                                .formatted(volume.name())));
+            }
+            snapshots.add(
+                    new Snapshot(id, name, volume.name(), volume.id(), size, timeMs, version, owner, freezes, part));
+        }
+        host.awaitCatalog(host.store()
+                .update(view -> complete(view, volumes, snapshots))
+                .catalog()
+                .version());
+        return new SnapshotGroup(snapshots, guest);
+    }
+
+    private interface Steps {
+        void run() throws IOException, InterruptedException;
+    }
+
+    private static void step(Steps steps) throws AttemptException, InterruptedException {
+        try {
+            steps.run();
+        } catch (IOException e) {
+            throw new AttemptException(e);
+        }
+    }
+
+    /// Records the attempt as pending, and returns the catalog's version. Groups that share a volume take turns,
+    /// because each could otherwise hold a volume that the other waits for.
+    private long begin(List<VolumeRecord> volumes, String id) throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + TURN_TIMEOUT.toNanos();
+        while (true) {
+            try {
+                return host.store()
+                        .update(view -> {
+                            check(view, volumes);
+                            if (isBusy(view, volumes)) {
+                                throw new BusyException();
+                            }
+                            CatalogEdit edit = new CatalogEdit();
+                            volumes.forEach(it ->
+                                    edit.put(SnapshotIndex.PENDING + it.id() + "/" + id, new Pending(host.name())));
+                            return edit;
+                        })
+                        .catalog()
+                        .version();
+            } catch (BusyException e) {
+                Duration left = Duration.ofNanos(deadline - System.nanoTime());
+                if (left.isNegative() || !host.store().await(view -> !isBusy(view, volumes), left)) {
+                    throw e;
+                }
+            }
+        }
+    }
+
+    private static boolean isBusy(ClusterView view, List<VolumeRecord> volumes) {
+        return volumes.stream()
+                .anyMatch(it -> !view.catalog()
+                        .entries(SnapshotIndex.PENDING + it.id() + "/")
+                        .isEmpty());
+    }
+
+    private CatalogEdit complete(ClusterView view, List<VolumeRecord> volumes, List<Snapshot> snapshots)
+            throws IOException {
+        check(view, volumes);
+        Catalog catalog = view.catalog();
+        CatalogEdit edit = new CatalogEdit();
+        for (Snapshot snapshot : snapshots) {
+            if (catalog.get(SnapshotIndex.PENDING + snapshot.key()).isEmpty()
+                    || catalog.get(SnapshotIndex.ABORTED + snapshot.key()).isPresent()) {
+                throw new AttemptException(
+                        new IOException("this host has lost its lease; check its connection to etcd"));
+            }
+            edit.delete(SnapshotIndex.PENDING + snapshot.key()).put(SnapshotIndex.COMPLETE + snapshot.key(), snapshot);
+        }
+        return guest == null
+                ? edit
+                : edit.put(SnapshotIndex.DEFINITIONS + SnapshotIndex.hash(guest), RecordJson.text(guest));
+    }
+}

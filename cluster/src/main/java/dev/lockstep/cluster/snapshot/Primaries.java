@@ -1,0 +1,131 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.snapshot.ReplicaCommands.Step;
+import dev.lockstep.cluster.snapshot.ReplicaCommands.StepRequest;
+import dev.lockstep.cluster.snapshot.ReplicaCommands.StepResult;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+
+/// Open connections to the primaries of some volumes, so that a step costs one round trip. Not thread-safe.
+final class Primaries implements AutoCloseable {
+    /// Long enough for a failover.
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(20);
+
+    private static final Duration RETRY_INTERVAL = Duration.ofMillis(200);
+    private static final Duration QUICK_STEP_TIMEOUT = Duration.ofSeconds(5);
+    private static final Duration STEP_TIMEOUT = Duration.ofSeconds(40);
+    private static final Duration REVERT_TIMEOUT = Duration.ofDays(1);
+
+    private record Primary(String host, SnapshotHost.Connection connection, List<String> volumes) {}
+
+    private final List<Primary> primaries = new ArrayList<>();
+    private final String id;
+
+    private Primaries(String id) {
+        this.id = id;
+    }
+
+    /// Connects, and waits a limited time for volumes that have no primary.
+    ///
+    /// @param id the snapshot of all steps
+    static Primaries connect(SnapshotHost host, List<VolumeRecord> volumes, String id)
+            throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + CONNECT_TIMEOUT.toNanos();
+        while (true) {
+            Primaries primaries = new Primaries(id);
+            boolean connected = false;
+            try {
+                primaries.open(host, volumes);
+                connected = true;
+                return primaries;
+            } catch (IOException e) {
+                if (System.nanoTime() - deadline > 0) {
+                    throw e;
+                }
+            } finally {
+                if (!connected) {
+                    primaries.close();
+                }
+            }
+            Thread.sleep(RETRY_INTERVAL);
+        }
+    }
+
+    private void open(SnapshotHost host, List<VolumeRecord> volumes) throws IOException, InterruptedException {
+        ClusterView view = host.store().view();
+        Map<String, List<VolumeRecord>> byHost = new HashMap<>();
+        for (VolumeRecord volume : volumes) {
+            String primary = view.membership(volume)
+                    .orElseThrow(() -> unavailable(volume))
+                    .primary();
+            byHost.computeIfAbsent(primary, _ -> new ArrayList<>()).add(volume);
+        }
+        for (Map.Entry<String, List<VolumeRecord>> entry : byHost.entrySet()) {
+            List<String> selectors =
+                    entry.getValue().stream().map(VolumeRecord::selector).toList();
+            try {
+                primaries.add(new Primary(entry.getKey(), host.connect(entry.getKey()), selectors));
+            } catch (IOException e) {
+                throw (IOException) unavailable(entry.getValue().getFirst()).initCause(e);
+            }
+        }
+        run(Step.CHECK, 0);
+    }
+
+    private static IOException unavailable(VolumeRecord volume) {
+        return new IOException("the volume %s has no primary that responds; see `lockstep volume status %1$s`"
+                .formatted(volume.name()));
+    }
+
+    /// Executes a step on all primaries at once, and returns when all have replied.
+    ///
+    /// @param version the catalog's version that the primaries must have seen
+    void run(Step step, long version) throws IOException, InterruptedException {
+        List<StepResult> _ = execute(step, version);
+    }
+
+    /// Makes the snapshots durable, and returns their sizes by the volume's ID.
+    Map<String, Long> commit() throws IOException, InterruptedException {
+        Map<String, Long> sizes = new HashMap<>();
+        execute(Step.COMMIT, 0).forEach(it -> sizes.putAll(it.sizes()));
+        return sizes;
+    }
+
+    private List<StepResult> execute(Step step, long version) throws IOException, InterruptedException {
+        Duration timeout = switch (step) {
+            case CHECK, HOLD, CUT, ABORT -> QUICK_STEP_TIMEOUT;
+            case PREPARE, COMMIT, ABANDON -> STEP_TIMEOUT;
+            case REVERT -> REVERT_TIMEOUT;
+        };
+        return Parallel.map(
+                primaries,
+                it -> RecordJson.read(
+                        it.connection()
+                                .execute(
+                                        ReplicaCommands.STEP,
+                                        RecordJson.tree(new StepRequest(step, id, it.volumes(), version)),
+                                        timeout),
+                        StepResult.class));
+    }
+
+    /// Releases the clients of the primaries that respond. The others do that by themselves.
+    void abort() throws InterruptedException {
+        try {
+            run(Step.ABORT, 0);
+        } catch (IOException _) {
+            // The attempt has failed already, with a better message.
+        }
+    }
+
+    @Override
+    public void close() {
+        primaries.forEach(it -> it.connection().close());
+    }
+}

@@ -1,0 +1,302 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.Definition;
+import dev.lockstep.cluster.loop.Loop;
+import dev.lockstep.cluster.snapshot.ReplicaCommands.Step;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Nonce;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Reverts volumes and guests. Thread-safe.
+///
+/// The members of a volume store its revert, and complete it after a crash. A guest has several volumes, so its
+/// revert is also in the catalog until all of them and its definition are restored. The guest cannot start
+/// meanwhile, and another host repeats the revert if this one is lost.
+final class Reverts implements AutoCloseable {
+    /// The [Pin#holder] of a snapshot that is being restored.
+    static final String HOLDER = "a revert";
+
+    private static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(1);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+
+    /// How long a revert waits for a new primary before it leaves the rest to the members.
+    private static final Duration FAILOVER_TIMEOUT = Duration.ofSeconds(30);
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    /// The revert of a guest.
+    ///
+    /// @param host the host that executes it
+    /// @param token random; it distinguishes the reverts of a guest
+    record Intent(String snapshotId, String host, String token) {
+        Intent {
+            Objects.requireNonNull(snapshotId);
+            Objects.requireNonNull(host);
+            Objects.requireNonNull(token);
+        }
+    }
+
+    private final SnapshotHost host;
+    private final SnapshotGuests guests;
+    private final Snapshots snapshots;
+    private final Loop loop = new Loop("reverts", this::resume);
+
+    /// The tokens of the intents whose commands are running on this host.
+    private final Set<String> running = ConcurrentHashMap.newKeySet();
+
+    Reverts(SnapshotHost host, SnapshotGuests guests, Snapshots snapshots) {
+        this.host = host;
+        this.guests = guests;
+        this.snapshots = snapshots;
+    }
+
+    void start() {
+        host.store().onChange(loop::wake);
+        loop.start();
+    }
+
+    private static Optional<Intent> intent(Catalog catalog, String guest) {
+        return catalog.record(Catalog.GUEST_REVERTS + guest, Intent.class);
+    }
+
+    private static Optional<String> storedTarget(ClusterView view, VolumeRecord volume) {
+        return view.membership(volume).flatMap(Membership::revertTo).map(Nonce::toString);
+    }
+
+    /// Returns the IDs of the snapshots to which a volume and its guest are being reverted.
+    static List<String> targets(ClusterView view, VolumeRecord volume) {
+        Stream<String> ofGuest = view.catalog().records(Catalog.GUEST_REVERTS, Intent.class).values().stream()
+                .map(Intent::snapshotId)
+                .filter(id -> new SnapshotIndex(view.catalog()).isComplete(volume.id() + "/" + id));
+        return Stream.concat(storedTarget(view, volume).stream(), ofGuest)
+                .distinct()
+                .toList();
+    }
+
+    static List<String> notes(ClusterView view, VolumeRecord volume) {
+        return targets(view, volume).stream()
+                .map(id -> new SnapshotIndex(view.catalog())
+                        .find(volume, id)
+                        .map(Snapshot::fullName)
+                        .orElse(id))
+                .map(
+                        "it is being reverted to %s; if that cannot complete, see `lockstep snapshot revert --help`"
+                                ::formatted)
+                .toList();
+    }
+
+    /// Reverts one volume, and returns when it serves again.
+    void revert(Snapshot snapshot) throws IOException, InterruptedException {
+        try (Snapshots.Hold _ = snapshots.hold(List.of(snapshot), HOLDER)) {
+            ClusterView view = host.store().view();
+            Optional<String> guest = view.catalog().guestOf(snapshot.volume());
+            if (guest.isPresent()) {
+                guests.requireStopped(view, guest.get());
+                if (intent(view.catalog(), guest.get()).isPresent()) {
+                    throw new IOException("its guest is being reverted; try again when that is complete");
+                }
+            }
+            requireRevertible(view, snapshot);
+            if (guest.isPresent()) {
+                guests.discardMemory(view, guest.get());
+            }
+            revertVolume(snapshot);
+        }
+    }
+
+    private void requireRevertible(ClusterView view, Snapshot snapshot) throws IOException, InterruptedException {
+        VolumeRecord volume = new SnapshotIndex(view.catalog()).requireVolume(snapshot);
+        long deadline = System.nanoTime() + DISCONNECT_TIMEOUT.toNanos();
+        for (Collection<String> users = host.hostsWithClients(view, volume);
+                !users.isEmpty();
+                users = host.hostsWithClients(view, volume)) {
+            if (System.nanoTime() - deadline > 0) {
+                throw new IOException("the volume %s has clients on %s; disconnect them first"
+                        .formatted(volume.name(), String.join(", ", users)));
+            }
+            Thread.sleep(POLL_INTERVAL);
+        }
+        if (host.copies(view, List.of(snapshot), volume::involves)
+                .holders(snapshot)
+                .isEmpty()) {
+            throw new IOException("no running replica has %s; see `lockstep volume status %s`"
+                    .formatted(snapshot.fullName(), volume.name()));
+        }
+    }
+
+    private void revertVolume(Snapshot snapshot) throws IOException, InterruptedException {
+        Catalog catalog = host.store().view().catalog();
+        VolumeRecord volume = new SnapshotIndex(catalog).requireVolume(snapshot);
+        while (true) {
+            String primary = primary(host.store().view(), volume);
+            try (Primaries primaries = Primaries.connect(host, List.of(volume), snapshot.id())) {
+                primaries.run(Step.REVERT, catalog.version());
+                host.awaitServing(volume);
+                return;
+            } catch (IOException e) {
+                if (!storedTarget(host.store().refresh(), volume).equals(Optional.of(snapshot.id()))) {
+                    throw e;
+                }
+                if (!host.store()
+                        .await(
+                                it -> storedTarget(it, volume).isEmpty()
+                                        || !primary(it, volume).equals(primary),
+                                FAILOVER_TIMEOUT)) {
+                    throw new IOException(
+                            e.getMessage() + "; the cluster keeps trying, and the volume refuses clients meanwhile", e);
+                }
+                if (storedTarget(host.store().view(), volume).isEmpty()) {
+                    host.awaitServing(volume);
+                    return;
+                }
+            }
+        }
+    }
+
+    private static String primary(ClusterView view, VolumeRecord volume) {
+        return view.membership(volume).map(Membership::primary).orElse("");
+    }
+
+    /// Reverts a guest's volumes and its definition.
+    void revert(String guest, SnapshotGroup group) throws IOException, InterruptedException {
+        ClusterView before = host.store().refresh();
+        guests.requireRestorable(before, Objects.requireNonNull(group.guest()));
+        for (Snapshot snapshot : group.volumes()) {
+            requireRevertible(before, snapshot);
+        }
+        Intent intent = new Intent(group.id(), host.name(), Names.randomId());
+        running.add(intent.token());
+        try {
+            ClusterView _ = host.store().update(view -> {
+                guests.requireRestorable(view, Objects.requireNonNull(group.guest()));
+                if (intent(view.catalog(), guest).isPresent()) {
+                    throw new IOException("the guest is being reverted; wait, or end that with --abandon");
+                }
+                for (Snapshot snapshot : group.volumes()) {
+                    VolumeRecord _ = new SnapshotIndex(view.catalog()).requireVolume(snapshot);
+                }
+                return new CatalogEdit().put(Catalog.GUEST_REVERTS + guest, intent);
+            });
+            try {
+                execute(guest, intent, group);
+            } catch (IOException e) {
+                throw new IOException(
+                        e.getMessage() + "; the cluster keeps trying, and the guest cannot start meanwhile", e);
+            }
+        } finally {
+            running.remove(intent.token());
+            loop.wake();
+        }
+    }
+
+    private void execute(String guest, Intent intent, SnapshotGroup group) throws IOException, InterruptedException {
+        Definition definition = Objects.requireNonNull(group.guest());
+        guests.restore(definition);
+        List<Snapshot> _ = Parallel.map(group.volumes(), it -> {
+            revertVolume(it);
+            return it;
+        });
+        end(guest, intent);
+    }
+
+    private void end(String guest, Intent intent) throws IOException, InterruptedException {
+        ClusterView _ = host.store()
+                .update(view -> intent(view.catalog(), guest).equals(Optional.of(intent))
+                        ? new CatalogEdit().delete(Catalog.GUEST_REVERTS + guest)
+                        : new CatalogEdit());
+    }
+
+    /// Ends the revert to a snapshot where it stands, so that the volumes serve a mixture of old and new data.
+    void abandon(List<Snapshot> group) throws IOException, InterruptedException {
+        ClusterView view = host.store().refresh();
+        List<VolumeRecord> volumes = new ArrayList<>();
+        for (Snapshot snapshot : group) {
+            volumes.add(new SnapshotIndex(view.catalog()).requireVolume(snapshot));
+        }
+        Optional<String> id = Optional.of(group.getFirst().id());
+        if (volumes.stream().noneMatch(it -> targets(view, it).contains(id.get()))) {
+            throw new IOException("no revert to it is under way");
+        }
+        Optional<String> guest = Optional.ofNullable(group.getFirst().guest()).map(Snapshot.GuestPart::name);
+        Optional<Intent> intent = guest.flatMap(it -> intent(view.catalog(), it))
+                .filter(it -> it.snapshotId().equals(id.get()));
+        if (intent.isPresent()) {
+            end(guest.orElseThrow(), intent.get());
+        }
+        volumes.removeIf(it -> !storedTarget(view, it).equals(id));
+        try (Primaries primaries = Primaries.connect(host, volumes, id.get())) {
+            primaries.run(Step.ABANDON, 0);
+        }
+        volumes.forEach(host::awaitServing);
+    }
+
+    /// Completes the reverts of guests whose commands have ended.
+    private Duration resume() throws IOException, InterruptedException {
+        ClusterView seen = host.store().view();
+        List<IOException> failures = new ArrayList<>();
+        for (Map.Entry<String, Intent> entry :
+                seen.catalog().records(Catalog.GUEST_REVERTS, Intent.class).entrySet()) {
+            Intent intent = entry.getValue();
+            boolean orphaned = intent.host().equals(host.name())
+                    ? seen.isCurrent() && !running.contains(intent.token())
+                    : !seen.online().containsKey(intent.host()) && SnapshotCleaner.isInCharge(seen, host.name());
+            try {
+                if (orphaned) {
+                    resume(entry.getKey().substring(Catalog.GUEST_REVERTS.length()), intent);
+                }
+            } catch (IOException e) {
+                failures.add(e);
+            }
+        }
+        if (!failures.isEmpty()) {
+            throw failures.getFirst();
+        }
+        return Loop.UNTIL_WOKEN;
+    }
+
+    private void resume(String guest, Intent left) throws IOException, InterruptedException {
+        Intent own = new Intent(left.snapshotId(), host.name(), left.token());
+        ClusterView view = host.store()
+                .update(latest ->
+                        !own.equals(left) && intent(latest.catalog(), guest).equals(Optional.of(left))
+                                ? new CatalogEdit().put(Catalog.GUEST_REVERTS + guest, own)
+                                : new CatalogEdit());
+        if (!intent(view.catalog(), guest).equals(Optional.of(own))) {
+            return;
+        }
+        SnapshotGroup group;
+        try {
+            group = new SnapshotIndex(view.catalog()).requireGuest(new SnapshotName(guest, own.snapshotId()));
+            guests.requireRestorable(view, Objects.requireNonNull(group.guest()));
+        } catch (IOException e) {
+            // The guest was started through libvirt, or removed. A later revert would destroy its new data.
+            LOG.warn("guest {}: the revert is abandoned: {}", guest, e.getMessage());
+            end(guest, own);
+            return;
+        }
+        execute(guest, own, group);
+        LOG.info("guest {}: the revert to {} is complete", guest, group.name());
+    }
+
+    @Override
+    public void close() {
+        loop.stop();
+    }
+}

@@ -1,0 +1,222 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Reads a snapshot from one of its copies, and from another if that fails. Thread-safe.
+///
+/// It opens a copy at the first request, and also at a request after [#close].
+final class SnapshotReader implements BlockDevice {
+    private static final Duration TIMEOUT = Duration.ofSeconds(30);
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
+    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(10);
+    private static final Duration RETRY_INTERVAL = Duration.ofMillis(100);
+
+    /// An open copy, which is closed when it has been replaced and its last request has ended.
+    private record Source(String host, Gate gate, AtomicInteger users) {
+        boolean enter() {
+            return users.getAndUpdate(count -> count == 0 ? 0 : count + 1) > 0;
+        }
+
+        void leave() {
+            if (users.decrementAndGet() == 0) {
+                // The last user may be an event loop.
+                Thread.startVirtualThread(() -> {
+                    try {
+                        gate.device().close();
+                    } catch (BlockException _) {
+                        // Nothing was written.
+                    }
+                });
+            }
+        }
+    }
+
+    private interface Request<T> {
+        T run(BlockDevice copy) throws BlockException;
+    }
+
+    private final SnapshotHost host;
+    private final Snapshot snapshot;
+    private final boolean remote;
+    private final AtomicReference<@Nullable Source> source = new AtomicReference<>();
+
+    /// Admits one thread at a time to open a copy.
+    private final Semaphore opening = new Semaphore(1);
+
+    /// The number of each host's last failure. The host that has gone longest without one is tried first.
+    private final Map<String, Long> lastFailures = new ConcurrentHashMap<>();
+
+    private final AtomicLong failures = new AtomicLong();
+
+    /// @param remote whether to use other hosts. If not, a request fails at once without a copy on this one
+    SnapshotReader(SnapshotHost host, Snapshot snapshot, boolean remote) {
+        this.host = host;
+        this.snapshot = snapshot;
+        this.remote = remote;
+    }
+
+    @Override
+    public String description() {
+        return "snapshot " + snapshot.fullName();
+    }
+
+    @Override
+    public long size() {
+        return snapshot.sizeBytes();
+    }
+
+    @Override
+    public Capabilities capabilities() {
+        return Capabilities.FULL.asReadOnly();
+    }
+
+    @Override
+    public void read(long offset, ByteBuffer target) throws BlockException {
+        int position = target.position();
+        ByteBuffer _ = execute(copy -> {
+            copy.read(offset, target.position(position));
+            return target;
+        });
+    }
+
+    @Override
+    public List<Extent> extents(long offset, long length) throws BlockException {
+        return execute(copy -> copy.extents(offset, length));
+    }
+
+    @Override
+    public void write(long offset, ByteBuffer data, Set<WriteFlag> flags) throws BlockException {
+        throw new BlockException(BlockException.Kind.READ_ONLY, description() + " is read-only");
+    }
+
+    private <T> T execute(Request<T> request) throws BlockException {
+        long deadline = System.nanoTime() + TIMEOUT.toNanos();
+        try {
+            for (int attempt = 1; ; attempt++) {
+                ClusterView view = host.store().view();
+                VolumeRecord volume = new SnapshotIndex(view.catalog())
+                        .volumeOf(snapshot)
+                        .orElseThrow(() ->
+                                new BlockException(BlockException.Kind.GONE, description() + " has been deleted"));
+                try {
+                    return attempt(view, volume, request);
+                } catch (IOException e) {
+                    if (!remote || System.nanoTime() - deadline > 0) {
+                        throw new BlockException(
+                                BlockException.Kind.IO,
+                                "no copy of the %s can be read (%s); see `lockstep volume status %s`"
+                                        .formatted(description(), e.getMessage(), snapshot.volume()),
+                                e);
+                    }
+                }
+                Thread.sleep(attempt > volume.hosts().size() ? RETRY_INTERVAL : Duration.ZERO);
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new BlockException(
+                    BlockException.Kind.GONE, "the read of the %s was interrupted".formatted(description()), e);
+        }
+    }
+
+    private <T> T attempt(ClusterView view, VolumeRecord volume, Request<T> request)
+            throws IOException, InterruptedException {
+        Source used = source.get();
+        while (used == null || !used.enter()) {
+            used = open(view, volume);
+        }
+        try {
+            return request.run(used.gate());
+        } catch (BlockException e) {
+            lastFailures.put(used.host(), failures.incrementAndGet());
+            if (source.compareAndSet(used, null)) {
+                used.leave();
+            }
+            throw e;
+        } finally {
+            used.leave();
+        }
+    }
+
+    private Source open(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
+        opening.acquire();
+        try {
+            Source open = source.get();
+            if (open != null) {
+                return open;
+            }
+            String holder = !remote
+                    ? host.name()
+                    : holders(view, volume, host.name()).stream()
+                            .min(Comparator.comparing(it -> lastFailures.getOrDefault(it, 0L)))
+                            .orElseThrow(() -> new IOException("the volume has no replica"));
+            try {
+                open = new Source(holder, Gate.readOnly(open(view, volume, holder)), new AtomicInteger(1));
+            } catch (IOException e) {
+                lastFailures.put(holder, failures.incrementAndGet());
+                throw e;
+            }
+            source.set(open);
+            return open;
+        } finally {
+            opening.release();
+        }
+    }
+
+    /// Returns the hosts that may have a volume's snapshots, best first: this one, and then those with a lease.
+    static List<String> holders(ClusterView view, VolumeRecord volume, String self) {
+        return Stream.concat(volume.hosts().stream(), volume.surplus().stream())
+                .filter(it -> !view.isRemoved(it))
+                .sorted(Comparator.comparing((String it) -> !it.equals(self))
+                        .thenComparing(it -> !view.online().containsKey(it)))
+                .toList();
+    }
+
+    private BlockDevice open(ClusterView view, VolumeRecord volume, String holder) throws IOException {
+        if (holder.equals(host.name())) {
+            return LocalSnapshots.replica(host, volume)
+                    .orElseThrow(() -> new IOException("no replica is running on " + holder))
+                    .open(Nonce.parse(snapshot.id()));
+        }
+        Address address = Address.parse(
+                Objects.requireNonNull(view.catalog().hosts().get(holder)).listen());
+        return RemoteDevice.open(RemoteOptions.of(new NbdUri(address, SnapshotExports.peerName(snapshot)))
+                .withTls(host.tls().client(address))
+                .withDeadlines(CONNECT_TIMEOUT, REQUEST_TIMEOUT));
+    }
+
+    /// Releases the copy. It does not block.
+    @Override
+    public void close() {
+        Source last = source.getAndSet(null);
+        if (last != null) {
+            last.leave();
+        }
+    }
+}

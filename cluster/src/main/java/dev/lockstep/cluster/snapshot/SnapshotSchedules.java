@@ -1,0 +1,92 @@
+package dev.lockstep.cluster.snapshot;
+
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.schedule.Target;
+import java.io.IOException;
+import java.time.Instant;
+import java.time.ZoneOffset;
+import java.time.format.DateTimeFormatter;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+
+/// The schedules of the kind `snapshot`: each run takes one, and deletes those that the retention does not keep.
+record SnapshotSchedules(SnapshotHost host, Snapshots snapshots, Scheduler scheduler) {
+    private static final String KIND = "snapshot";
+    private static final String QUIESCE = "quiesce";
+    private static final int PARALLEL_RUNS = 4;
+    private static final DateTimeFormatter NAME = DateTimeFormatter.ofPattern(
+                    "'auto-'uuuuMMdd'T'HHmmss'Z'", Locale.ROOT)
+            .withZone(ZoneOffset.UTC);
+
+    void register() {
+        scheduler.register(KIND, PARALLEL_RUNS, this::run);
+    }
+
+    ScheduleStatus put(ScheduleRequest request, boolean quiesce) throws IOException, InterruptedException {
+        Schedule schedule = request.toSchedule(KIND, quiesce ? Map.of(QUIESCE, "true") : Map.of());
+        if (schedule.keep().retention().keepsNothing()) {
+            throw new IOException("it would keep no snapshot; pass a --keep option with 1 or more");
+        }
+        if (quiesce && schedule.target().type() == Target.Type.VOLUME) {
+            throw new IOException("--quiesce needs --guest or --all");
+        }
+        scheduler.put(schedule);
+        return scheduler.status(host.store().view(), schedule);
+    }
+
+    private void run(Schedule schedule, Target subject) throws IOException, InterruptedException {
+        Instant now = Instant.now();
+        List<List<Snapshot>> before = scheduled(host.store().view(), subject);
+        // A host may have been lost after it took this interval's snapshot.
+        if (before.isEmpty()
+                || before.getLast().getFirst().time().getEpochSecond() / schedule.intervalSeconds()
+                        != now.getEpochSecond() / schedule.intervalSeconds()) {
+            SnapshotGroup _ = subject.type() == Target.Type.GUEST
+                    ? snapshots.createOfGuest(
+                            subject.name(),
+                            NAME.format(now),
+                            Snapshot.Owner.SCHEDULE,
+                            schedule.settings().containsKey(QUIESCE))
+                    : snapshots.create(List.of(subject.name()), NAME.format(now), Snapshot.Owner.SCHEDULE);
+        }
+        prune(schedule, subject);
+    }
+
+    /// A snapshot that is pinned or has clients stays until a later run.
+    private void prune(Schedule schedule, Target subject) throws IOException, InterruptedException {
+        ClusterView view = host.store().refresh();
+        List<List<Snapshot>> expired = new ArrayList<>(scheduled(view, subject));
+        expired.removeAll(schedule.keep().select(expired, it -> it.getFirst().time()));
+        if (expired.isEmpty()) {
+            return;
+        }
+        Copies copies = host.copies(view, expired.getFirst(), view.online()::containsKey);
+        for (List<Snapshot> group : expired) {
+            if (group.stream()
+                    .allMatch(it -> SnapshotIndex.holders(view, it).isEmpty()
+                            && copies.readers(it).isEmpty())) {
+                snapshots.delete(group);
+            }
+        }
+    }
+
+    /// Returns the groups that schedules have taken of a volume or a guest, oldest first.
+    private static List<List<Snapshot>> scheduled(ClusterView view, Target subject) throws IOException {
+        SnapshotIndex index = new SnapshotIndex(view.catalog());
+        List<List<Snapshot>> groups = subject.type() == Target.Type.GUEST
+                ? index.ofGuest(subject.name())
+                : index.of(view.catalog().select(subject.name())).stream()
+                        .filter(it -> it.guest() == null)
+                        .map(List::of)
+                        .toList();
+        return groups.stream()
+                .filter(it -> it.getFirst().owner() == Snapshot.Owner.SCHEDULE)
+                .toList();
+    }
+}

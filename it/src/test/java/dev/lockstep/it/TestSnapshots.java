@@ -1,0 +1,102 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Set;
+
+/// The snapshots of a cluster, through one host.
+record TestSnapshots(ClusterClient client, Address export) {
+    static final Duration TIMEOUT = Duration.ofSeconds(90);
+    static final int MIB = 1 << 20;
+
+    static TestSnapshots on(TestCluster cluster, String host) {
+        return new TestSnapshots(cluster.on(host), cluster.config(host).export());
+    }
+
+    List<SnapshotStatus> create(String... names) throws IOException, InterruptedException {
+        ObjectNode arguments = Json.object();
+        List.of(names).forEach(arguments.putArray("names")::add);
+        return RecordJson.readAll(client.execute("snapshot-create", arguments), SnapshotStatus.class);
+    }
+
+    List<SnapshotStatus> list(String volume) throws IOException, InterruptedException {
+        return RecordJson.readAll(client.execute("snapshot-list", named(volume)), SnapshotStatus.class);
+    }
+
+    List<String> names(String volume) throws IOException, InterruptedException {
+        return list(volume).stream().map(SnapshotStatus::name).toList();
+    }
+
+    void delete(String name) throws IOException, InterruptedException {
+        JsonNode _ = client.execute("snapshot-delete", named(name));
+    }
+
+    void revert(String name) throws IOException, InterruptedException {
+        JsonNode _ = client.execute("snapshot-revert", named(name));
+    }
+
+    static ObjectNode named(String name) {
+        return Json.object().put("name", name);
+    }
+
+    /// Waits until exactly these hosts have each snapshot of a volume.
+    void awaitHolders(String volume, String... hosts) {
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            for (SnapshotStatus snapshot : list(volume)) {
+                assertEquals(List.of(hosts), snapshot.hosts(), snapshot::toString);
+            }
+        });
+    }
+
+    RemoteDevice open(String name) throws IOException {
+        return RemoteDevice.open(RemoteOptions.of(new NbdUri(export, name)));
+    }
+
+    /// Fills each MiB of a volume, from the first on, with one of these bytes.
+    void fill(String volume, int... values) throws IOException {
+        try (RemoteDevice disk = open(volume)) {
+            for (int index = 0; index < values.length; index++) {
+                disk.write((long) index * MIB, content(values[index]), Set.of());
+            }
+            disk.flush();
+        }
+    }
+
+    /// Asserts that a volume or a snapshot has what [#fill] writes.
+    void assertFilled(String name, int... values) throws IOException {
+        try (RemoteDevice disk = open(name)) {
+            assertFilled(disk, values);
+        }
+    }
+
+    static void assertFilled(BlockDevice disk, int... values) throws IOException {
+        ByteBuffer found = ByteBuffer.allocate(MIB);
+        for (int index = 0; index < values.length; index++) {
+            disk.read((long) index * MIB, found.clear());
+            assertEquals(-1, content(values[index]).mismatch(found.clear()), disk.description() + ", MiB " + index);
+        }
+    }
+
+    static ByteBuffer content(int value) {
+        byte[] bytes = new byte[MIB];
+        Arrays.fill(bytes, (byte) value);
+        return ByteBuffer.wrap(bytes);
+    }
+}
