@@ -2,13 +2,19 @@ package dev.lockstep.cli.cluster;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -26,7 +32,8 @@ import picocli.CommandLine.Parameters;
             "",
             "Examples:",
             "  lockstep volume create vm1 100G",
-            "  lockstep volume create vm2 20G --from debian.qcow2 --replicas 2"
+            "  lockstep volume create vm2 20G --from debian.qcow2 --replicas 2",
+            "  lockstep volume create vm3 --from vm1@before"
         })
 final class CreateCommand extends VolumeCommand.Named {
 
@@ -40,13 +47,15 @@ final class CreateCommand extends VolumeCommand.Named {
     @Option(
             names = "--replicas",
             paramLabel = "N",
-            description = "The number of copies, from 1 to 5. Default: 3, or 2 in a cluster of two hosts.")
+            description =
+                    "The number of copies, from 1 to 5. Default: 3, or 2 in a cluster of two hosts; for a snapshot, as its volume.")
     private @Nullable Integer replicas;
 
     @Option(
             names = "--from",
             paramLabel = "IMAGE",
-            description = "Copy this image into the volume: a file or a block device on this host, or a URI.")
+            description =
+                    "Copy this image into the volume: a file or a block device on this host, or a URI. With a snapshot, VOLUME@NAME, the volume is usable at once and is copied in the background.")
     private @Nullable String from;
 
     @Option(
@@ -59,7 +68,13 @@ final class CreateCommand extends VolumeCommand.Named {
     @Override
     void run(ClusterClient client) throws IOException, InterruptedException {
         int count = replicas == null ? 0 : VolumeCommand.checkReplicas(replicas);
-        if (from != null) {
+        if (from != null && isSnapshot(from)) {
+            ObjectNode arguments = Json.object().put("name", name).put("from", from);
+            Optional.ofNullable(size).ifPresent(it -> arguments.put("size", it.count()));
+            JsonNode _ = SnapshotCommand.execute(
+                    client, "volume-clone", count == 0 ? arguments : arguments.put("replicas", count));
+            print(client.volume(name));
+        } else if (from != null) {
             String path = from;
             try (OpenImage image = open(path)) {
                 Gate source = image.connect(true);
@@ -80,6 +95,11 @@ final class CreateCommand extends VolumeCommand.Named {
         } else {
             print(client.create(name, size.count(), count));
         }
+    }
+
+    /// A file's name may contain `@` too, and takes precedence.
+    private boolean isSnapshot(String source) {
+        return format == null && source.matches("[\\w.-]+@[\\w.-]+") && !Files.exists(Path.of(source));
     }
 
     private OpenImage open(String image) throws IOException {

@@ -25,6 +25,7 @@ import picocli.CommandLine.Parameters;
         subcommands = {
             GuestImportCommand.class,
             GuestCommand.Add.class,
+            GuestCommand.CloneGuest.class,
             GuestCommand.ListGuests.class,
             GuestCommand.Start.class,
             GuestCommand.Stop.class,
@@ -42,7 +43,7 @@ import picocli.CommandLine.Parameters;
 public final class GuestCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a command is required: import, add, list, start, stop, migrate, set or remove");
+        throw new UsageError("a command is required: import, add, clone, list, start, stop, migrate, set or remove");
     }
 
     /// A command that stores a request for one guest, and waits for its result.
@@ -109,6 +110,35 @@ public final class GuestCommand implements Callable<Integer> {
         @Override
         ObjectNode arguments() {
             return restartAfter == null ? Json.object() : Json.object().put("restart-after", restartAfter);
+        }
+    }
+
+    @Command(
+            name = "clone",
+            description = {
+                "Create a stopped guest from the snapshot of another, with a new UUID and new MAC addresses.",
+                "",
+                "It can be started at once. Its volumes are copied in the background."
+            },
+            footer = {"", "Example:", "  lockstep guest clone vm2 --from vm1@template"})
+    static final class CloneGuest extends ClientCommand {
+        @Parameters(index = "0", paramLabel = "DOMAIN", description = "The name of the new guest.")
+        private String name = "";
+
+        @Option(
+                names = "--from",
+                required = true,
+                paramLabel = "GUEST@NAME",
+                description = "The snapshot, from `lockstep snapshot create --guest`.")
+        private String from = "";
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            JsonNode _ = SnapshotCommand.execute(
+                    client, "guest-clone", Json.object().put("name", name).put("from", from));
+            print(
+                    client.execute("guest-describe", Json.object().put("name", name)),
+                    "%s: stopped; start it with `lockstep guest start %s`".formatted(name, name));
         }
     }
 

@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.DomainDisk;
 import dev.lockstep.cluster.guest.DomainXml;
 import dev.lockstep.cluster.guest.FirmwareVolumes;
@@ -33,9 +34,6 @@ import java.util.stream.Collectors;
 final class GuestImport {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(500);
     private static final Duration DELETE_TIMEOUT = Duration.ofSeconds(10);
-
-    /// Leaves room in a volume's name for a disk's target and a number.
-    private static final int PREFIX_CHARS_MAX = 20;
 
     /// Stores the new definition.
     interface Commit {
@@ -92,8 +90,7 @@ final class GuestImport {
     private String copy(boolean vhostUser) throws IOException, InterruptedException {
         DomainXml live = virsh.live();
         DomainXml before = virsh.next();
-        String name = before.name().replaceAll("[^A-Za-z0-9._-]", "-").replaceFirst("^(?![A-Za-z])", "vm");
-        prefix = name.substring(0, Math.min(name.length(), PREFIX_CHARS_MAX));
+        prefix = Definition.volumePrefix(before.name());
         List<DomainDisk> attached = live.isActive() ? live.localDisks() : List.of();
         check(before, attached, vhostUser);
         for (DomainDisk disk : before.localDisks()) {

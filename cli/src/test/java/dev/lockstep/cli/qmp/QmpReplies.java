@@ -131,7 +131,7 @@ final class QmpReplies {
                 "guest-describe",
                 "Reply: `name`, `uuid`, `xml` and `host` (str), `volumes` and `localDisks` ([str]), `stopped` (bool) and `restartAfterSeconds` (int).\n");
         replies.put("guest-import-check", "Reply: `uuid` and `socket` (str).\n");
-        add.accept("cluster-shutdown cluster-cancel-shutdown", "");
+        add.accept("cluster-shutdown cluster-cancel-shutdown volume-clone guest-clone", "");
         replies.put("cluster-stop", "Reply: an object with a member (str) for each host.\n");
         replies.put("guest-resize", "Reply: `message` (str).\n");
         replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");

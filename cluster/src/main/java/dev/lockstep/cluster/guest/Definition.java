@@ -1,6 +1,8 @@
 package dev.lockstep.cluster.guest;
 
+import java.util.Map;
 import java.util.Set;
+import java.util.stream.Collectors;
 
 /// The part of a guest's record that describes its domain.
 ///
@@ -9,6 +11,9 @@ import java.util.Set;
 /// @hidden
 public record Definition(
         String name, String uuid, String xml, long memoryBytes, Set<String> volumes, int restartAfterSeconds) {
+    /// Leaves room in a volume's name for a disk's target and a number.
+    private static final int PREFIX_CHARS_MAX = 20;
+
     public Definition {
         volumes = Set.copyOf(volumes);
     }
@@ -25,5 +30,23 @@ public record Definition(
 
     Definition withRestartAfter(int seconds) {
         return new Definition(name, uuid, xml, memoryBytes, volumes, seconds);
+    }
+
+    /// Returns how the names of the volumes begin that are created for a guest.
+    public static String volumePrefix(String guest) {
+        String valid = guest.replaceAll("[^A-Za-z0-9._-]", "-").replaceFirst("^(?![A-Za-z])", "vm");
+        return valid.substring(0, Math.min(valid.length(), PREFIX_CHARS_MAX));
+    }
+
+    /// Returns the name that each volume has in a copy of this guest: `vm1-vda` becomes `vm2-vda`.
+    public Map<String, String> volumesOfCopy(String copy) {
+        String prefix = volumePrefix(name);
+        return volumes.stream()
+                .collect(Collectors.toMap(
+                        it -> it,
+                        it -> copy.equals(name)
+                                ? it
+                                : volumePrefix(copy)
+                                        + (it.startsWith(prefix) ? it.substring(prefix.length()) : "-" + it)));
     }
 }

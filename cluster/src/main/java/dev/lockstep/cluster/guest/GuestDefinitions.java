@@ -53,6 +53,11 @@ public final class GuestDefinitions {
         this.socket = socket;
     }
 
+    /// Returns the NBD socket of the cluster.
+    public Path socket() {
+        return socket;
+    }
+
     /// Returns a guest's definition; empty if there is no such guest. It does not block.
     public Optional<Stored> read(ClusterView view, String name) {
         return catalog.find(view, name)

@@ -38,6 +38,7 @@ public final class ClusterService implements AutoCloseable {
     private final QmpServer control = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
     private final Peers peers;
     private final Planning planning;
+    private final LocalClones clones;
     private final VolumeWorkers workers;
     private final VolumeCreation creation;
     private final Scrubber scrubber;
@@ -53,7 +54,8 @@ public final class ClusterService implements AutoCloseable {
         this.nodes = nodes;
         peers = new Peers(host, nodes.monitor());
         planning = new Planning(host);
-        workers = new VolumeWorkers(host, name -> new VolumeWorker(name, host, nodes, peers, planning::lost));
+        clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
+        workers = new VolumeWorkers(host, name -> new VolumeWorker(name, host, nodes, peers, clones, planning::lost));
         creation = new VolumeCreation(host, nodes, peers);
         scrubber = new Scrubber(host, nodes);
         stopGate = new StopGate(host, nodes, peers);
@@ -115,6 +117,7 @@ public final class ClusterService implements AutoCloseable {
         register(shutdown.commands());
         register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host)));
         register(new VolumeCommands(host, scrubber, peers, creation).commands());
+        register(new CloneCommands(host, peers, creation, clones, guests).commands());
         register(new RecoveryCommands(host, nodes, peers, workers).commands());
         Address socket = host.config().control();
         if (socket != null) {
@@ -189,7 +192,9 @@ public final class ClusterService implements AutoCloseable {
     public void crash() {
         stopDeciding();
         host.crash();
+        clones.stopAll();
         nodes.crash();
+        clones.close();
         workers.close();
     }
 
@@ -221,7 +226,9 @@ public final class ClusterService implements AutoCloseable {
     public void close() throws IOException {
         stopDeciding();
         try (host;
-                workers) {
+                workers;
+                clones) {
+            clones.stopAll();
             nodes.close();
         }
     }

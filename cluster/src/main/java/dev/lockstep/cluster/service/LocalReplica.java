@@ -48,6 +48,7 @@ final class LocalReplica {
     private final LocalHost host;
     private final NodeHost nodes;
     private final Peers peers;
+    private final LocalClones clones;
     private volatile @Nullable String failure;
 
     /// The reserve that the running replica keeps; null while none runs.
@@ -61,8 +62,9 @@ final class LocalReplica {
     private long failedNanos;
     private long checkedNanos;
 
-    LocalReplica(String name, LocalHost host, NodeHost nodes, Peers peers) {
+    LocalReplica(String name, LocalHost host, NodeHost nodes, Peers peers, LocalClones clones) {
         this.name = name;
+        this.clones = clones;
         this.host = host;
         this.nodes = nodes;
         this.peers = peers;
@@ -93,6 +95,11 @@ final class LocalReplica {
                 .flatMap(ReplicaNode::damage)
                 .map("the replica is damaged, and needs a resync from a good copy: "::concat)
                 .orElse(null);
+    }
+
+    /// Describes the copy of the snapshot from which the volume was cloned; empty if there is none to copy.
+    Optional<String> cloneProgress() {
+        return clones.find(name).flatMap(LocalClone::progress);
     }
 
     boolean isStarted() {
@@ -133,7 +140,7 @@ final class LocalReplica {
 
     private void start(VolumeRecord volume, List<Member> members) throws IOException, InterruptedException {
         started = false;
-        nodes.stopReplica(name);
+        stopNode();
         Optional<Pool.Replica> found = host.pool().find(volume);
         if (found.isPresent() || volume.hosts().contains(host.name())) {
             if (found.isEmpty()) {
@@ -153,10 +160,12 @@ final class LocalReplica {
             ReplicaNode _ =
                     nodes.startReplica(nodes.replicaOptions(name, Disks.lone(files.image(), files.format()), listed)
                             .state(files.state())
+                            .imageLayer(clones.open(volume, files, kept::guard))
                             .snapshotSpace(kept.guardSnapshots(() -> Pool.Space.of(files.state())))
                             .diskDecorator(disk -> isThin ? kept.guard(disk) : disk)
                             .heartbeatTimeout(host.config().heartbeatTimeout())
                             .build());
+            clones.find(name).ifPresent(LocalClone::start);
             started = true;
             checkedNanos = System.nanoTime();
         }
@@ -166,6 +175,7 @@ final class LocalReplica {
     private void check(VolumeRecord volume, long now) throws IOException, InterruptedException {
         ReplicaNode node = nodes.replica(name)
                 .orElseThrow(() -> new IOException(nodes.failure(name).orElse("it has stopped")));
+        clones.check(volume);
         Status status = node.status();
         Reserve kept = reserve;
         // A primary with a full pool hands over as after a disk failure, and rejoins without a restart.
@@ -192,11 +202,20 @@ final class LocalReplica {
     /// Stops the replica, if it runs. The name stays attached.
     void stop(VolumeRecord volume) throws IOException {
         forget(volume);
-        nodes.stopReplica(name);
+        stopNode();
     }
 
-    /// Resets the state of a replica that is about to be stopped.
-    void forget(VolumeRecord volume) {
+    private void stopNode() throws IOException {
+        clones.stop(name, () -> nodes.stopReplica(name));
+    }
+
+    /// Stops the replica, if it runs, and disconnects the volume's clients.
+    void detach(VolumeRecord volume) throws IOException {
+        forget(volume);
+        clones.stop(name, () -> nodes.detach(name));
+    }
+
+    private void forget(VolumeRecord volume) {
         started = false;
         failure = null;
         reserve = null;

@@ -13,6 +13,7 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.Reachability;
+import dev.lockstep.cluster.snapshot.Clone;
 import dev.lockstep.cluster.snapshot.Copies;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
@@ -200,6 +201,7 @@ final class StatusBuilder {
                         && members.size() == volume.replicas()
                         && volume.hosts().size() == volume.replicas()
                         && snapshots.isSettled(volume)
+                        && Clone.of(view.catalog(), volume).isEmpty()
                         && sizeBytes >= volume.sizeBytes(),
                 members,
                 scrub.status(),

@@ -14,6 +14,7 @@ import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.schedule.ScheduleIndex;
+import dev.lockstep.cluster.snapshot.Clone;
 import dev.lockstep.cluster.snapshot.SnapshotIndex;
 import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.control.command.Argument;
@@ -25,6 +26,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.TreeSet;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
@@ -221,7 +223,7 @@ final class VolumeCommands {
         return status.inSync() >= status.replicas();
     }
 
-    private static int count(long replicas) {
+    static int count(long replicas) {
         return Math.clamp(replicas, Integer.MIN_VALUE, Integer.MAX_VALUE);
     }
 
@@ -253,6 +255,13 @@ final class VolumeCommands {
             throw new IOException("it is unavailable; see `lockstep volume status`");
         }
         amend(request.name(), (view, volume) -> {
+            Optional<Clone> clone = Clone.of(view.catalog(), volume);
+            if (clone.isPresent()) {
+                throw new IOException("it is still being copied from %s, on %s; try again when that is complete"
+                        .formatted(
+                                clone.get().source().fullName(),
+                                String.join(", ", new TreeSet<>(clone.get().filling()))));
+            }
             VolumeRecord grown = volume.withSize(request.size());
             // The present size withdraws a request that the replicas have not followed.
             if (request.size() == before.sizeBytes() && volume.id().equals(before.id())) {

@@ -9,6 +9,8 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.snapshot.Clone;
+import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
@@ -53,6 +55,14 @@ final class VolumeCreation implements AutoCloseable {
     ///
     /// @param replicas null for the default
     String begin(String name, long sizeBytes, @Nullable Integer replicas) throws IOException, InterruptedException {
+        return begin(name, sizeBytes, replicas, null);
+    }
+
+    /// Creates a volume as [#begin(String,long,Integer)] does.
+    ///
+    /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
+    String begin(String name, long sizeBytes, @Nullable Integer replicas, @Nullable Snapshot source)
+            throws IOException, InterruptedException {
         // A host that is down delays the command only if the others may be too few.
         int wanted = replicas != null ? replicas : REPLICAS_DEFAULT;
         peers.awaitLeases(_ -> host.store().view().online().size() < wanted);
@@ -80,7 +90,9 @@ final class VolumeCreation implements AutoCloseable {
                                         volume.hosts().size() == 1 ? "is" : "are",
                                         placement.obstacles(volume)));
             }
-            return placement.spreadPrimary(volume);
+            VolumeRecord placed = placement.spreadPrimary(volume);
+            CatalogEdit edit = new CatalogEdit().put(placed);
+            return source == null ? edit : Clone.begin(view, placed, source, edit);
         });
     }
 
@@ -94,13 +106,14 @@ final class VolumeCreation implements AutoCloseable {
             for (String member : images.keySet()) {
                 HostRecord _ = HostCommands.find(view, member);
             }
-            return new VolumeRecord(
-                    name, id, sizeBytes, images.size(), List.copyOf(images.keySet()), Set.of(), origin, null);
+            return new CatalogEdit()
+                    .put(new VolumeRecord(
+                            name, id, sizeBytes, images.size(), List.copyOf(images.keySet()), Set.of(), origin, null));
         });
     }
 
     private interface Design {
-        VolumeRecord of(ClusterView view, String id) throws IOException;
+        CatalogEdit of(ClusterView view, String id) throws IOException;
     }
 
     private String begin(String name, boolean awaitsAll, Design design) throws IOException, InterruptedException {
@@ -121,7 +134,7 @@ final class VolumeCreation implements AutoCloseable {
                             "a host still has a replica of a deleted volume with that name, and %s, or choose another name"
                                     .formatted(obstacle.get()));
                 }
-                return new CatalogEdit().put(design.of(view, id));
+                return design.of(view, id);
             });
             awaitServing(name, id, awaitsAll);
             peers.awaitServing(name, id, 0);
@@ -220,6 +233,11 @@ final class VolumeCreation implements AutoCloseable {
                 && host.isMember(view)
                 && !abandoned(view).changes().isEmpty()) {
             ClusterView _ = host.store().update(this::abandoned);
+        }
+        if (view.isCurrent()
+                && view.planner().equals(Optional.of(host.name()))
+                && !Clone.release(view).changes().isEmpty()) {
+            ClusterView _ = host.store().update(Clone::release);
         }
         return Loop.UNTIL_WOKEN;
     }

@@ -60,13 +60,14 @@ final class VolumeWorker {
     private List<Member> attachedMembers = List.of();
     private volatile boolean idle;
 
-    VolumeWorker(String name, LocalHost host, NodeHost nodes, Peers peers, Supplier<Set<String>> lost) {
+    VolumeWorker(
+            String name, LocalHost host, NodeHost nodes, Peers peers, LocalClones clones, Supplier<Set<String>> lost) {
         this.name = name;
         this.host = host;
         this.nodes = nodes;
         this.peers = peers;
         this.lost = lost;
-        replica = new LocalReplica(name, host, nodes, peers);
+        replica = new LocalReplica(name, host, nodes, peers, clones);
         rebuild = new InPlaceRebuild(host, peers, replica);
         following = new WriterFollowing(name, host, nodes, peers);
         loop = new Loop(name, this::run);
@@ -106,7 +107,10 @@ final class VolumeWorker {
                 new HostReport.VolumeReport(
                         clients,
                         replica.failure(),
-                        Optional.ofNullable(loop.fault()).orElse(replica.damage()),
+                        Optional.ofNullable(loop.fault())
+                                .or(() -> Optional.ofNullable(replica.damage()))
+                                .or(replica::cloneProgress)
+                                .orElse(null),
                         replica.report().orElse(null)));
     }
 
@@ -123,8 +127,7 @@ final class VolumeWorker {
         VolumeRecord volume = member ? view.catalog().volumes().get(name) : null;
         VolumeRecord before = served;
         if (before != null && (volume == null || !volume.id().equals(before.id()))) {
-            replica.forget(before);
-            nodes.detach(name);
+            replica.detach(before);
             served = null;
             attachedMembers = List.of();
         }
