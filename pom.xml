@@ -35,6 +35,7 @@
     <prometheus.version>1.10.0</prometheus.version>
     <jackson.version>2.20.1</jackson.version>
     <zstd.version>1.5.7-9</zstd.version>
+    <aws-client.version>0.1.24</aws-client.version>
     <slf4j.version>2.0.17</slf4j.version>
     <jspecify.version>1.0.0</jspecify.version>
     <junit.version>6.1.3</junit.version>
@@ -181,6 +182,11 @@
         <groupId>org.bouncycastle</groupId>
         <artifactId>bcprov-jdk18on</artifactId>
         <version>${bouncycastle.version}</version>
+      </dependency>
+      <dependency>
+        <groupId>com.github.davidmoten</groupId>
+        <artifactId>aws-lightweight-client-java</artifactId>
+        <version>${aws-client.version}</version>
       </dependency>
       <dependency>
         <groupId>info.picocli</groupId>

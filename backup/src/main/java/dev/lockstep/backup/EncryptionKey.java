@@ -15,37 +15,64 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Base64;
+import java.util.stream.Stream;
 
 /// The LUKS passphrase of a repository's images, from a key file.
 /// @hidden
 public final class EncryptionKey {
-    /// A key file of this many bytes is taken to be random, so that stretching it adds nothing.
-    private static final int RANDOM_BYTES_MIN = 32;
-
     /// The time to derive a random key's slot key. Opening a chain takes this for each image.
     private static final Duration RANDOM_KEY_EFFORT = Duration.ofMillis(10);
 
-    private final Path file;
+    private final String origin;
     private final byte[] passphrase;
+    private final boolean random;
 
-    /// Reads a key file. Every byte counts, as in QEMU's `secret` object. QEMU accepts only UTF-8 passphrases, so
-    /// that of a binary file is its Base64 encoding.
+    /// Reads a key file.
     public EncryptionKey(Path file) throws IOException {
-        this.file = file;
-        byte[] bytes = TextFile.bytes(file, TextFile.BYTES_MAX);
+        this(TextFile.bytes(file, TextFile.BYTES_MAX), file.toString());
+    }
+
+    /// Takes the contents of a key file. Every byte counts, as in QEMU's `secret` object. QEMU accepts only UTF-8
+    /// passphrases, so that of a binary file is its Base64 encoding.
+    ///
+    /// @param origin names the file in messages
+    public EncryptionKey(byte[] bytes, String origin) throws IOException {
+        this.origin = origin;
         String text = new String(bytes, StandardCharsets.UTF_8);
         if (text.isBlank()) {
-            throw new IOException("the key file %s is empty; create a key with `openssl rand -hex 32`".formatted(file));
+            throw new IOException(
+                    "the key file %s is empty; create a key with `openssl rand -hex 32`".formatted(origin));
         }
         boolean isText = text.indexOf('\0') < 0 && Arrays.equals(bytes, text.getBytes(StandardCharsets.UTF_8));
-        passphrase = isText ? bytes : Base64.getEncoder().encode(bytes);
+        passphrase = isText ? bytes.clone() : Base64.getEncoder().encode(bytes);
+        random = looksRandom(bytes);
+    }
+
+    /// Returns whether a key looks like a generator's output of at least 128 bits in hexadecimal, or of 256 bits in
+    /// Base64 or binary. Stretching such a key adds nothing. Any other may have been typed.
+    static boolean looksRandom(byte[] bytes) {
+        String key = new String(bytes, StandardCharsets.ISO_8859_1).replaceAll("[\r\n]", "");
+        long distinct = key.chars().distinct().count();
+        if (key.matches("\\p{XDigit}*")) {
+            return key.length() >= 32 && distinct >= 12;
+        }
+        if (key.matches("[\\w+/-]*=*")) {
+            // Words are mostly in one case.
+            return key.length() >= 43
+                    && distinct >= 24
+                    && Stream.of("[A-Z]", "[a-z]")
+                            .allMatch(letters -> key.replaceAll(letters, "").length() <= key.length() * 3 / 4);
+        }
+        return bytes.length >= 32
+                && distinct >= 24
+                && key.chars().filter(c -> c >= 0x80).count() >= 8
+                && key.chars().anyMatch(c -> c > 0 && c < ' ' && c != '\t')
+                && key.chars().filter(c -> c == 0).count() <= 2 + bytes.length / 64;
     }
 
     /// Returns the key slot for a new image.
-    public LuksLock slot() {
-        return new LuksLock(
-                ByteBuffer.wrap(passphrase),
-                passphrase.length < RANDOM_BYTES_MIN ? LuksLock.EFFORT_DEFAULT : RANDOM_KEY_EFFORT);
+    LuksLock slot() {
+        return new LuksLock(ByteBuffer.wrap(passphrase), random ? RANDOM_KEY_EFFORT : LuksLock.EFFORT_DEFAULT);
     }
 
     /// Returns the options that open the encrypted qcow2 image in a file.
@@ -64,7 +91,7 @@ public final class EncryptionKey {
             }
             throw new IOException(
                     "the key in %s does not unlock %s. Pass the repository's key file; every byte of it counts, including line ends"
-                            .formatted(file, image.description()),
+                            .formatted(origin, image.description()),
                     e);
         }
     }

@@ -8,6 +8,9 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 
 /// Turns SIGINT, SIGTERM and SIGHUP into an interrupt of the creating thread, and delays the exit until that thread
 /// has cleaned up and closed this object.
@@ -15,6 +18,8 @@ import java.util.concurrent.TimeUnit;
 public final class Interruption implements AutoCloseable {
     /// Enough to stop a freeze hook and run a thaw hook. It bounds the wait for a stalled file system.
     private static final Duration CLEANUP_TIMEOUT = Duration.ofSeconds(45);
+
+    private static final int ATTEMPT_SECONDS = 15;
 
     private final Thread worker = Thread.currentThread();
     private final Thread hook = Thread.ofPlatform().name("interruption").unstarted(this::interrupt);
@@ -56,31 +61,53 @@ public final class Interruption implements AutoCloseable {
     }
 
     /// Runs a copy, and cancels it if this thread is interrupted.
-    public static void copy(DeviceCopy copy) throws IOException {
-        await(copy::run, () -> copy.cancel(new BlockException(BlockException.Kind.IO, "interrupted")));
+    ///
+    /// @param eachSecond runs on this thread while the copy does
+    static void copy(DeviceCopy copy, Runnable eachSecond) throws IOException {
+        await(
+                copy::run,
+                _ -> copy.cancel(new BlockException(BlockException.Kind.IO, "interrupted")),
+                _ -> eachSecond.run());
     }
 
     /// Runs a task to its end, even if this thread is interrupted.
     public static void shield(Task task) throws IOException {
-        await(task, () -> {});
+        await(task, _ -> {}, _ -> {});
     }
 
-    /// Runs a task on another thread, and preserves this thread's interrupt status.
-    private static void await(Task task, Runnable onInterrupt) throws IOException {
+    /// Runs a clean-up that a later command can repeat, even if this thread is interrupted. The task is interrupted
+    /// after [#ATTEMPT_SECONDS], and its failure is ignored.
+    static void attempt(Task task) {
+        AtomicInteger seconds = new AtomicInteger();
+        try {
+            await(task, _ -> {}, thread -> {
+                if (seconds.incrementAndGet() >= ATTEMPT_SECONDS) {
+                    thread.interrupt();
+                }
+            });
+        } catch (IOException _) {
+            // The next writer cleans up.
+        }
+    }
+
+    /// Runs a task on another thread, and preserves this thread's interrupt status. The callbacks receive that thread.
+    private static void await(Task task, Consumer<Thread> onInterrupt, Consumer<Thread> eachSecond) throws IOException {
         FutureTask<Boolean> result = new FutureTask<>(() -> {
             task.run();
             return true;
         });
-        Thread _ = Thread.ofPlatform().name("backup-task").start(result);
+        Thread thread = Thread.ofPlatform().name("backup-task").start(result);
         boolean interrupted = false;
         try {
             while (true) {
                 try {
-                    Boolean _ = result.get();
+                    Boolean _ = result.get(1, TimeUnit.SECONDS);
                     return;
+                } catch (TimeoutException _) {
+                    eachSecond.accept(thread);
                 } catch (InterruptedException _) {
                     interrupted = true;
-                    onInterrupt.run();
+                    onInterrupt.accept(thread);
                 }
             }
         } catch (ExecutionException e) {

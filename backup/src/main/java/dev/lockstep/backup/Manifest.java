@@ -5,20 +5,22 @@ import com.fasterxml.jackson.core.JacksonException;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
+import java.io.InputStream;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Path;
+import java.security.SecureRandom;
 import java.time.Instant;
 import java.time.ZoneId;
 import java.time.format.DateTimeFormatter;
 import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.TreeMap;
-import java.util.UUID;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -28,12 +30,23 @@ import org.jspecify.annotations.Nullable;
 /// @param repository a random ID that distinguishes this repository's bitmaps and jobs on a server
 /// @param backups oldest first
 /// @param images by file name; includes backing images of pruned backups until they are merged
+/// @param revision a random value that differs in each stored manifest
+/// @param lastId the highest ID that a backup has had or was about to get
+/// @param garbage the images that may exist although they are not listed, and that the next writer deletes
 /// @hidden
-public record Manifest(int version, String repository, List<Backup> backups, Map<String, Image> images) {
+public record Manifest(
+        int version,
+        String repository,
+        List<Backup> backups,
+        Map<String, Image> images,
+        String revision,
+        int lastId,
+        List<String> garbage) {
     public static final String FILE = "manifest.json";
 
-    /// Version 2 added `pinned`, `history`, `source`, `compressed` and `encrypted`.
-    public static final int VERSION = 2;
+    /// Version 2 added `pinned`, `history`, `source`, `compressed` and `encrypted`. Version 3 added `revision`,
+    /// `lastId`, `garbage`, `sourceId`, `attachments` and `chunked`.
+    public static final int VERSION = 3;
 
     /// The names of image files.
     public static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
@@ -44,7 +57,15 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
     ///
     /// @param time when the backup started, in ISO 8601 and UTC
     /// @param pinned whether `prune` keeps it regardless of the retention options
-    public record Backup(int id, String time, boolean pinned, List<Disk> disks) {
+    /// @param sourceId identifies the snapshot that was copied; null for the backup of a running disk
+    /// @param attachments the image that holds the backup's small files, or null
+    public record Backup(
+            int id,
+            String time,
+            boolean pinned,
+            List<Disk> disks,
+            @Nullable String sourceId,
+            @Nullable String attachments) {
         public Backup {
             Instant _ = Instant.parse(time);
             disks = List.copyOf(disks);
@@ -60,7 +81,13 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
         }
 
         public Backup withPinned(boolean wanted) {
-            return new Backup(id, time, wanted, disks);
+            return new Backup(id, time, wanted, disks, sourceId, attachments);
+        }
+
+        /// Returns the images of the disks and of the attachments, without their backing files.
+        public List<String> files() {
+            return Stream.concat(disks.stream().map(Disk::file), Stream.ofNullable(attachments))
+                    .toList();
         }
     }
 
@@ -91,7 +118,14 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
     ///
     /// @param backing its backing file, or null for a full image
     /// @param bytes the length of the file
-    public record Image(@Nullable String backing, long bytes, String sha256, boolean compressed, boolean encrypted) {
+    /// @param chunked whether `sha256` is that of the SHA-256s of the file's pieces of 1 MiB, not that of the file
+    public record Image(
+            @Nullable String backing,
+            long bytes,
+            String sha256,
+            boolean compressed,
+            boolean encrypted,
+            boolean chunked) {
         public Image {
             require(sha256.matches("[0-9a-f]{64}"), "invalid checksum " + sha256);
         }
@@ -110,9 +144,15 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
                     "invalid backing file " + backing);
         }
         for (Backup backup : backups) {
-            for (Disk disk : backup.disks()) {
-                require(images.containsKey(disk.file()), "no checksum for " + disk.file());
+            for (String file : backup.files()) {
+                require(images.containsKey(file), "no checksum for " + file);
             }
+            lastId = Math.max(lastId, backup.id());
+        }
+        revision = Objects.requireNonNullElse(revision, "");
+        garbage = List.copyOf(Objects.requireNonNullElse(garbage, List.of()));
+        for (String file : garbage) {
+            require(file.matches(IMAGE_NAME) && !images.containsKey(file), "invalid garbage " + file);
         }
     }
 
@@ -123,12 +163,19 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
     }
 
     public static Manifest empty() {
-        return new Manifest(VERSION, UUID.randomUUID().toString().substring(0, 8), List.of(), Map.of());
+        return new Manifest(VERSION, randomId(8), List.of(), Map.of(), randomId(16), 0, List.of());
     }
 
-    public static Manifest read(Path file) throws IOException {
+    /// Returns an even number of random hexadecimal digits.
+    static String randomId(int digits) {
+        byte[] bytes = new byte[digits / 2];
+        new SecureRandom().nextBytes(bytes);
+        return HexFormat.of().formatHex(bytes);
+    }
+
+    static Manifest read(InputStream bytes, String file) throws IOException {
         try {
-            JsonNode json = JSON.readTree(file.toFile());
+            JsonNode json = JSON.readTree(bytes);
             int version = json.path("version").asInt();
             if (version > VERSION) {
                 throw new IOException(
@@ -149,7 +196,7 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
         }
     }
 
-    private static IOException damaged(Path file, String problem) {
+    private static IOException damaged(String file, String problem) {
         return new IOException(
                 "%s is damaged (%s). The qcow2 files beside it can still be restored with `lockstep img convert`"
                         .formatted(file, problem));
@@ -168,7 +215,7 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
     }
 
     public int nextId() {
-        return backups.isEmpty() ? 1 : backups.getLast().id() + 1;
+        return lastId + 1;
     }
 
     public Image image(String file) {
@@ -187,6 +234,22 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
         return List.copyOf(heads.values());
     }
 
+    /// Returns the newest backup of a history, or null.
+    public @Nullable Disk head(String history) {
+        return heads().stream()
+                .filter(disk -> disk.history().equals(history))
+                .findFirst()
+                .orElse(null);
+    }
+
+    /// Returns the backup that a listed disk belongs to.
+    public Backup backupOf(Disk disk) {
+        return backups.stream()
+                .filter(backup -> backup.disks().contains(disk))
+                .findFirst()
+                .orElseThrow();
+    }
+
     /// Lists a file and its backing files, from the top down.
     public List<String> chain(String file) {
         List<String> chain = new ArrayList<>();
@@ -196,15 +259,29 @@ public record Manifest(int version, String repository, List<Backup> backups, Map
         return chain;
     }
 
-    /// Returns a manifest with these backups and added or replaced images, without the images that no backup needs.
+    /// Returns a manifest with these backups and added or replaced images. Images that no backup needs become garbage.
     public Manifest with(List<Backup> listed, Map<String, Image> changed) {
         Map<String, Image> all = new TreeMap<>(images);
         all.putAll(changed);
-        Manifest whole = new Manifest(version, repository, listed, all);
-        all.keySet()
-                .retainAll(whole.allDisks()
-                        .flatMap(disk -> whole.chain(disk.file()).stream())
-                        .collect(Collectors.toSet()));
-        return new Manifest(VERSION, repository, listed, all);
+        Manifest whole = new Manifest(version, repository, listed, all, revision, lastId, List.of());
+        Set<String> needed = listed.stream()
+                .flatMap(backup -> backup.files().stream())
+                .flatMap(file -> whole.chain(file).stream())
+                .collect(Collectors.toSet());
+        List<String> unneeded = Stream.concat(garbage.stream(), all.keySet().stream())
+                .filter(file -> !needed.contains(file))
+                .distinct()
+                .toList();
+        all.keySet().retainAll(needed);
+        return new Manifest(VERSION, repository, listed, all, randomId(16), lastId, unneeded);
+    }
+
+    Manifest withGarbage(int usedId, List<String> files) {
+        return new Manifest(VERSION, repository, backups, images, randomId(16), usedId, files);
+    }
+
+    /// Returns the same contents in a new revision.
+    Manifest revised() {
+        return withGarbage(lastId, garbage);
     }
 }

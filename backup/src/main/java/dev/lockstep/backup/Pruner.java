@@ -1,7 +1,6 @@
 package dev.lockstep.backup;
 
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.file.FileErrors;
@@ -9,12 +8,11 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.text.Sizes;
 import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
@@ -24,21 +22,10 @@ import java.util.stream.Stream;
 /// Removes backups, and merges their images into those of the backups that depend on them. Used once.
 ///
 /// The kept backups are verified before anything is removed. A backup stays listed until removing it frees an image.
-/// An image is never changed in place: a merge writes a new file, which then replaces the old one.
+/// An image is never changed in place: a merge writes a new file, which then replaces the old one. On S3
+/// nothing is merged, so a backup stays for as long as a kept one builds on it.
 /// @hidden
 public final class Pruner {
-    /// Copies whole clusters, because only those can be compressed.
-    private static final CopyOptions MERGE_OPTIONS = new CopyOptions(
-            CopyOptions.REQUEST_BYTES_DEFAULT,
-            CopyOptions.WORKERS_DEFAULT,
-            NewImage.CLUSTER_BYTES,
-            NewImage.CLUSTER_BYTES,
-            true,
-            false,
-            false,
-            true,
-            false);
-
     /// The rules for keeping backups.
     public interface Policy {
         /// Returns the backups to keep, counting only the disks that the predicate accepts.
@@ -66,8 +53,11 @@ public final class Pruner {
     public void preview(Policy policy) throws IOException, InterruptedException {
         select(policy);
         List<Manifest.Backup> all = repository.manifest().backups();
-        all.stream().filter(backup -> !kept.contains(backup)).forEach(backup -> report("would remove", backup));
-        finish("would keep %s of %s backups".formatted(kept.size(), all.size()));
+        List<Manifest.Backup> removed = repository.storage().replacesImages()
+                ? all.stream().filter(backup -> !kept.contains(backup)).toList()
+                : unneeded();
+        removed.forEach(backup -> report("would remove", backup));
+        finish("would keep %s of %s backups".formatted(all.size() - removed.size(), all.size()));
     }
 
     /// Removes the backups that the policy does not select. Also completes a prune that was interrupted.
@@ -88,6 +78,10 @@ public final class Pruner {
         } finally {
             Interruption.shield(repository::cleanUp);
         }
+        int bases = repository.manifest().backups().size() - kept.size();
+        if (bases > 0 && !repository.storage().replacesImages()) {
+            report.accept("keeping %s older backups on which the selected ones build".formatted(bases));
+        }
         finish("kept %s of %s backups".formatted(repository.manifest().backups().size(), before));
     }
 
@@ -103,14 +97,14 @@ public final class Pruner {
         Manifest manifest = repository.manifest();
         kept.addAll(policy.select(manifest, _ -> true));
         if (kept.isEmpty() && !manifest.backups().isEmpty()) {
-            throw new IOException("this would remove every backup; to do that, delete the repository's directory");
+            throw new IOException("this would remove every backup; to do that, delete the repository");
         }
         for (String file : repository.unlistedImages()) {
-            if (keepOwners(backingFile(repository.path(file)))) {
+            if (keepOwners(backingFile(file))) {
                 report.accept("keeping the backing file of %s, which the manifest does not list".formatted(file));
             }
         }
-        if (kept.size() == manifest.backups().size() && merges().isEmpty()) {
+        if (unneeded().isEmpty() && merges().isEmpty()) {
             return;
         }
         List<Manifest.Disk> damaged = damaged(keptDisks().toList());
@@ -118,7 +112,7 @@ public final class Pruner {
             Manifest.Disk newest = damaged.getLast();
             problems.add(
                     "a backup of %s is damaged (%s), so intact older backups are kept as well. See `lockstep backup verify`"
-                            .formatted(newest.name(), verifier.damage(newest.file())));
+                            .formatted(newest.name(), verifier.damage(newest)));
             List<Manifest.Disk> unusable = damaged(manifest.allDisks().toList());
             kept.addAll(policy.select(manifest, disk -> !unusable.contains(disk)));
             // A merge would certify damaged data with a new checksum.
@@ -126,10 +120,10 @@ public final class Pruner {
         }
     }
 
-    private List<Manifest.Disk> damaged(List<Manifest.Disk> disks) throws InterruptedException {
+    private List<Manifest.Disk> damaged(List<Manifest.Disk> disks) throws IOException, InterruptedException {
         List<Manifest.Disk> damaged = new ArrayList<>();
         for (Manifest.Disk disk : disks) {
-            if (verifier.damage(disk.file()) != null) {
+            if (verifier.damage(disk) != null) {
                 damaged.add(disk);
             }
         }
@@ -144,11 +138,10 @@ public final class Pruner {
     }
 
     /// Returns the last component of an image's backing file name; nothing if it has none or is not a qcow2 image.
-    private static List<String> backingFile(Path image) {
+    private List<String> backingFile(String image) {
         try (Closer resources = new Closer()) {
-            String backing = Files.isRegularFile(image)
-                    ? Qcow2Device.header(Repository.openFile(image, resources)).backingFile()
-                    : null;
+            String backing =
+                    Qcow2Device.header(repository.openFile(image, resources)).backingFile();
             return backing == null ? List.of() : List.of(backing.substring(backing.lastIndexOf('/') + 1));
         } catch (IOException _) {
             return List.of();
@@ -162,22 +155,24 @@ public final class Pruner {
                 .flatMap(backup -> backup.disks().stream());
     }
 
-    /// Removes the unselected backups that have an image which no kept backup depends on.
-    private void removeUnneeded() throws IOException, InterruptedException {
+    /// Returns the unselected backups that have an image which no kept backup depends on.
+    private List<Manifest.Backup> unneeded() {
         Manifest manifest = repository.manifest();
         Set<String> needed = keptDisks()
                 .flatMap(disk -> manifest.chain(disk.file()).stream())
                 .collect(Collectors.toSet());
-        List<Manifest.Backup> remaining = new ArrayList<>();
-        for (Manifest.Backup backup : manifest.backups()) {
-            if (backup.disks().stream().allMatch(disk -> needed.contains(disk.file()))) {
-                remaining.add(backup);
-            } else {
-                report("removing", backup);
-            }
-        }
-        if (remaining.size() < manifest.backups().size()) {
-            repository.retain(remaining);
+        return manifest.backups().stream()
+                .filter(backup -> !backup.disks().stream().allMatch(disk -> needed.contains(disk.file())))
+                .toList();
+    }
+
+    private void removeUnneeded() throws IOException {
+        List<Manifest.Backup> unneeded = unneeded();
+        unneeded.forEach(backup -> report("removing", backup));
+        if (!unneeded.isEmpty()) {
+            repository.retain(repository.manifest().backups().stream()
+                    .filter(backup -> !unneeded.contains(backup))
+                    .toList());
         }
     }
 
@@ -187,6 +182,9 @@ public final class Pruner {
 
     /// Returns the merges, smallest first, so that each one frees space for the next.
     private List<Merge> merges() {
+        if (!repository.storage().replacesImages()) {
+            return List.of();
+        }
         Manifest manifest = repository.manifest();
         Set<String> tops = keptDisks().map(Manifest.Disk::file).collect(Collectors.toSet());
         return keptDisks()
@@ -218,16 +216,20 @@ public final class Pruner {
                 images.getFirst().encrypted());
         report.accept("merging %s into %s".formatted(String.join(", ", layers.subList(1, layers.size())), file));
         try {
+            Manifest.Image written;
             try (Closer resources = new Closer()) {
                 Gate source = new Gate(new Selection(
                         repository.openChain(file, resources),
                         extent -> new Selection.Part(
                                 extent.length(), extent.depth() != 0 && extent.depth() <= layers.size())));
-                Gate target = merged.create(repository, resources);
-                Interruption.copy(new DeviceCopy(source, target, source.size(), MERGE_OPTIONS));
-                target.flush();
+                ImageWriter target = resources.add(repository.create(merged));
+                Interruption.copy(
+                        new DeviceCopy(source, new Gate(target), target.size(), SnapshotBackup.COPY_OPTIONS), () -> {});
+                written = target.finish();
             }
-            repository.commit(repository.manifest().backups(), List.of(merged));
+            repository.commit(repository.manifest().backups(), Map.of(file, written));
+        } catch (RepositoryBusyException e) {
+            throw e;
         } catch (IOException e) {
             Interruption.check();
             problems.add(

@@ -1,7 +1,9 @@
 package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
@@ -35,9 +37,15 @@ public class RepositoryFiles {
         }
     }
 
-    /// Creates an empty file, which must not exist, for an image.
+    /// Creates an empty file, which must not exist, for an image. Direct I/O, where the file system has it, keeps
+    /// a backup from displacing the page cache, and from leaving all of its writes to the final flush.
     public BlockDevice create(Path file) throws IOException {
-        return FileDevice.open(FileOptions.of(createOwned(file)));
+        FileOptions options = FileOptions.of(createOwned(file));
+        try {
+            return FileDevice.open(options.with(CacheMode.NONE));
+        } catch (BlockException _) {
+            return FileDevice.open(options);
+        }
     }
 
     /// Writes a file durably, replacing any file of that name.

@@ -1,9 +1,11 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.copy.ZeroSearch;
 import dev.lockstep.block.file.ExclusiveDevices;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -16,7 +18,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
-/// Writes one disk of a backup to a file or a block device.
+/// Writes one disk of a backup to a file, a block device or an open disk.
 /// @hidden
 public final class Restorer {
     /// The format of the restored disk.
@@ -33,9 +35,9 @@ public final class Restorer {
     /// place, under the image lock, so that a disk which a server has open is rejected.
     public static void restore(Repository repository, Manifest.Disk disk, Path target, Format format)
             throws IOException, InterruptedException {
-        new Verifier(repository, Verifier.Depth.CHECKSUM).require(disk, "restore");
+        new Verifier(repository, Verifier.Depth.CHECKSUM).require(disk.file(), "restore " + disk.name());
         if (Files.exists(target)) {
-            if (target.toRealPath().startsWith(repository.path("").toRealPath())) {
+            if (repository.storage().contains(target)) {
                 throw new IOException(
                         "cannot overwrite %s: it is inside the repository. Choose another target".formatted(target));
             }
@@ -55,6 +57,37 @@ public final class Restorer {
         }
     }
 
+    /// Checks the backup's checksums, and then writes it durably to the start of an open disk, such as an NBD export.
+    ///
+    /// @param overwrite if false, the range to be written must read as zeroes
+    public static void restore(Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite)
+            throws IOException, InterruptedException {
+        String failed = "cannot restore %s to %s: ".formatted(disk.name(), device.description());
+        if (device.capabilities().readOnly()) {
+            throw new IOException(failed + "it is read-only. Export it for writing");
+        }
+        if (device.size() < disk.sizeBytes()) {
+            throw new IOException(failed
+                    + "the disk has %d bytes, but the target only %d. Enlarge it"
+                            .formatted(disk.sizeBytes(), device.size()));
+        }
+        new Verifier(repository, Verifier.Depth.CHECKSUM).require(disk.file(), "restore " + disk.name());
+        Gate target = new Gate(device);
+        try (Closer resources = new Closer()) {
+            Gate source = repository.openDisk(disk, resources);
+            if (!overwrite
+                    && new ZeroSearch(target, 0, disk.sizeBytes(), CopyOptions.DEFAULT)
+                            .run()
+                            .isPresent()) {
+                throw new IOException(failed + "it contains data. Pass --force to overwrite it");
+            }
+            Interruption.copy(
+                    new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.with(!overwrite, false)),
+                    () -> {});
+            target.flush();
+        }
+    }
+
     private static void copy(Repository repository, Manifest.Disk disk, FileDevice file, boolean regular, Format format)
             throws IOException {
         try (Closer resources = new Closer()) {
@@ -71,11 +104,13 @@ public final class Restorer {
                 Qcow2Creator.create(target, null, CreateOptions.of(source.size()));
                 target = new Gate(resources.add(Qcow2Device.open(target, null, null, Qcow2Options.DEFAULTS, false)));
             }
-            Interruption.copy(new DeviceCopy(
-                    source,
-                    target,
-                    disk.sizeBytes(),
-                    CopyOptions.DEFAULT.with(regular || format == Format.QCOW2, false)));
+            Interruption.copy(
+                    new DeviceCopy(
+                            source,
+                            target,
+                            disk.sizeBytes(),
+                            CopyOptions.DEFAULT.with(regular || format == Format.QCOW2, false)),
+                    () -> {});
             target.flush();
         }
     }

@@ -1,16 +1,11 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
-import java.io.InputStream;
 import java.nio.file.AccessDeniedException;
-import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
-import java.nio.file.Path;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.util.HashMap;
-import java.util.HexFormat;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
@@ -36,7 +31,7 @@ public final class Verifier {
 
     /// Returns what is wrong with an image or with one of its backing files, or null.
     @Nullable
-    public String damage(String top) throws InterruptedException {
+    public String damage(String top) throws IOException, InterruptedException {
         for (String file : repository.manifest().chain(top)) {
             if (!results.containsKey(file)) {
                 results.put(file, check(file));
@@ -49,25 +44,34 @@ public final class Verifier {
         return null;
     }
 
-    /// Throws unless a disk of a backup is intact.
-    ///
-    /// @param operation the verb for the message
-    public void require(Manifest.Disk disk, String operation) throws IOException, InterruptedException {
+    /// Returns what is wrong with a disk of a backup or with the backup's attachments, or null.
+    public @Nullable String damage(Manifest.Disk disk) throws IOException, InterruptedException {
         String damage = damage(disk.file());
+        String attachments = repository.manifest().backupOf(disk).attachments();
+        return damage != null || attachments == null ? damage : damage(attachments);
+    }
+
+    /// Throws unless an image and its backing files are intact.
+    ///
+    /// @param operation the verb and its object, for the message
+    public void require(String top, String operation) throws IOException, InterruptedException {
+        String damage = damage(top);
         if (damage != null) {
-            throw new IOException("cannot %s %s: %s. `lockstep backup verify` lists the intact backups"
-                    .formatted(operation, disk.name(), damage));
+            throw new IOException(
+                    "cannot %s: %s. `lockstep backup verify` lists the intact backups".formatted(operation, damage));
         }
     }
 
-    private @Nullable String check(String file) throws InterruptedException {
+    private @Nullable String check(String file) throws IOException, InterruptedException {
         Manifest.Image expected = repository.manifest().image(file);
-        try {
-            long bytes = Files.size(repository.locate(file));
+        try (Closer resources = new Closer()) {
+            long bytes = repository.storage().length(repository.manifest(), file);
             if (bytes != expected.bytes()) {
                 return "%s has %d bytes instead of %d".formatted(file, bytes, expected.bytes());
             }
-            return depth == Depth.LENGTH || sha256(repository.locate(file)).equals(expected.sha256())
+            return depth == Depth.LENGTH
+                            || Checksum.of(repository.openFile(file, resources), expected.chunked())
+                                    .equals(expected.sha256())
                     ? null
                     : file + " does not match its checksum";
         } catch (NoSuchFileException _) {
@@ -75,22 +79,12 @@ public final class Verifier {
         } catch (AccessDeniedException _) {
             return file + " cannot be read by this user";
         } catch (IOException e) {
-            return "%s cannot be read (%s)".formatted(file, FileErrors.describe(e));
-        }
-    }
-
-    /// Returns a file's SHA-256 in hexadecimal.
-    public static String sha256(Path file) throws IOException, InterruptedException {
-        try (InputStream bytes = Files.newInputStream(file)) {
-            MessageDigest digest = MessageDigest.getInstance("SHA-256");
-            byte[] buffer = new byte[1 << 20];
-            for (int count = bytes.read(buffer); count >= 0; count = bytes.read(buffer)) {
-                digest.update(buffer, 0, count);
-                Interruption.check();
+            Interruption.check();
+            if (!repository.storage().replacesImages()) {
+                // A failed request says nothing about the object.
+                throw e;
             }
-            return HexFormat.of().formatHex(digest.digest());
-        } catch (NoSuchAlgorithmException e) {
-            throw new IllegalStateException(e);
+            return "%s cannot be read (%s)".formatted(file, FileErrors.describe(e));
         }
     }
 }

@@ -3,21 +3,17 @@ package dev.lockstep.cli.backup;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.backup.Restorer;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.backup.Verifier;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.time.ZoneId;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.stream.IntStream;
-import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
@@ -34,7 +30,7 @@ import picocli.CommandLine.Parameters;
             BackupCommand.Prune.class,
             BackupCommand.Pin.class,
             BackupCommand.Unpin.class,
-            BackupCommand.Restore.class,
+            RestoreCommand.class,
             ServeCommand.class
         },
         footer = {
@@ -61,7 +57,7 @@ public final class BackupCommand implements Callable<Integer> {
             try (Repository repository = open(Repository.Access.CREATE)) {
                 System.out.printf(
                         "%s is a repository with %s backups%n",
-                        directory, repository.manifest().backups().size());
+                        repo, repository.manifest().backups().size());
             }
         }
     }
@@ -76,7 +72,7 @@ public final class BackupCommand implements Callable<Integer> {
 
         @Override
         void execute() throws IOException {
-            Manifest manifest = Repository.readManifest(directory);
+            Manifest manifest = Repository.readManifest(location());
             System.out.print(json ? Json.text(BackupList.json(manifest)) + "\n" : BackupList.table(manifest));
         }
     }
@@ -98,7 +94,7 @@ public final class BackupCommand implements Callable<Integer> {
                 boolean intact = true;
                 for (Manifest.Backup backup : manifest.backups()) {
                     for (Manifest.Disk disk : backup.disks()) {
-                        String damage = verifier.damage(disk.file());
+                        String damage = verifier.damage(disk);
                         if (damage == null && repository.hasKey()) {
                             repository.checkKey(disk.file());
                         }
@@ -110,7 +106,7 @@ public final class BackupCommand implements Callable<Integer> {
                 }
                 if (!intact) {
                     throw new IOException("%s has damaged backups. Start a new chain with `lockstep backup run --full`"
-                            .formatted(directory));
+                            .formatted(repo));
                 }
             }
         }
@@ -123,7 +119,7 @@ public final class BackupCommand implements Callable<Integer> {
                 "Remove the backups that no --keep option selects.",
                 "",
                 "Pinned backups are kept. The kept backups are verified first, and a damaged one does not count.",
-                "Data that a kept backup needs is merged into its image. This temporarily takes as much free space as the merged image."
+                "Data that a kept backup needs is merged into its image. This temporarily takes as much free space as the merged image. On S3, only whole chains are removed."
             })
     static final class Prune extends RepositoryCommand.WithKey {
         @Option(names = "--keep-last", paramLabel = "N", description = "Keep the N newest backups.")
@@ -198,14 +194,10 @@ public final class BackupCommand implements Callable<Integer> {
         @SuppressWarnings("NullAway.Init")
         private String at;
 
-        final void setPinned(boolean pinned) throws IOException, InterruptedException {
+        final void setPinned(boolean pinned) throws IOException {
             try (Repository repository = open(Repository.Access.WRITE)) {
                 Manifest.Backup chosen = BackupList.select(repository.manifest(), at, null);
-                repository.commit(
-                        repository.manifest().backups().stream()
-                                .map(backup -> backup.equals(chosen) ? backup.withPinned(pinned) : backup)
-                                .toList(),
-                        List.of());
+                repository.pin(chosen.id(), pinned);
                 System.out.printf(
                         "%s backup %s of %s%n", pinned ? "pinned" : "unpinned", chosen.id(), chosen.localTime());
             }
@@ -218,7 +210,7 @@ public final class BackupCommand implements Callable<Integer> {
             description = "Protect a backup from prune.")
     static final class Pin extends PinCommand {
         @Override
-        void execute() throws IOException, InterruptedException {
+        void execute() throws IOException {
             setPinned(true);
         }
     }
@@ -229,55 +221,8 @@ public final class BackupCommand implements Callable<Integer> {
             description = "Allow prune to remove a pinned backup again.")
     static final class Unpin extends PinCommand {
         @Override
-        void execute() throws IOException, InterruptedException {
+        void execute() throws IOException {
             setPinned(false);
-        }
-    }
-
-    @Command(
-            name = "restore",
-            footer = {
-                "",
-                "Example:",
-                "  lockstep backup restore --repo /backups/vm1 --at 2026-03-01T14:30 --disk vda vda.raw"
-            },
-            description = "Check a backup's checksums, and write one of its disks to a file or a block device.")
-    static final class Restore extends RepositoryCommand.WithKey {
-        @Option(names = "--at", paramLabel = "ID|TIME", description = BackupList.AT_HELP)
-        private @Nullable String at;
-
-        @Option(names = "--disk", paramLabel = "NAME", description = "The disk to restore, if the backup has several.")
-        private @Nullable String name;
-
-        @Option(
-                names = {"-O", "--target-format"},
-                paramLabel = "FORMAT",
-                description = "raw or qcow2. Default: qcow2 if TARGET ends in .qcow2, else raw.")
-        private Restorer.@Nullable Format format;
-
-        @Option(names = "--force", description = "Overwrite TARGET if it exists. Its contents are lost.")
-        private boolean force;
-
-        @Parameters(paramLabel = "TARGET", description = "The file or block device to write.")
-        @SuppressWarnings("NullAway.Init")
-        private Path target;
-
-        @Override
-        void execute() throws IOException, InterruptedException {
-            if (Files.exists(target) && !force) {
-                throw new IOException(
-                        "cannot restore to %s: it exists. Pass --force to overwrite it".formatted(target));
-            }
-            try (Repository repository = open(Repository.Access.READ)) {
-                Manifest.Backup backup = BackupList.select(repository.manifest(), at, name);
-                Manifest.Disk disk = BackupList.disk(backup, name);
-                Restorer.Format implied =
-                        target.toString().endsWith(".qcow2") ? Restorer.Format.QCOW2 : Restorer.Format.RAW;
-                Restorer.restore(repository, disk, target, format == null ? implied : format);
-                System.out.printf(
-                        "restored %s from backup %s of %s to %s%n",
-                        disk.name(), backup.id(), backup.localTime(), target);
-            }
         }
     }
 }

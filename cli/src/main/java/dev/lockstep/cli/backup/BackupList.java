@@ -64,7 +64,8 @@ final class BackupList {
                         .put("storedBytes", image.bytes())
                         .put("file", disk.file())
                         .put("backingFile", image.backing())
-                        .put("sha256", image.sha256())
+                        .put("sha256", image.chunked() ? null : image.sha256())
+                        .put("chunkedSha256", image.chunked() ? image.sha256() : null)
                         .put("source", disk.source())
                         .put("compressed", image.compressed())
                         .put("encrypted", image.encrypted());

@@ -3,7 +3,7 @@ package dev.lockstep.cli.backup;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.backup.Verifier;
+import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -13,9 +13,6 @@ import org.jspecify.annotations.Nullable;
 /// @param bases for each part of the source, what the increment builds on; empty for a full backup
 /// @param fullReason why the backup is full; null if it is incremental
 record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) {
-    /// The longest backing chain. It bounds the open files and the memory of a restore.
-    static final int CHAIN_MAX = 100;
-
     /// The image of a disk's previous backup, and the bitmaps whose marks the increment copies.
     record Base(String file, List<String> bitmaps) {}
 
@@ -24,10 +21,8 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
     }
 
     /// Plans an incremental backup if every part of the source allows one.
-    ///
-    /// @param encrypted whether the new images are encrypted
-    static BackupPlan of(Source source, Repository repository, Histories histories, boolean encrypted)
-            throws InterruptedException {
+    static BackupPlan of(Source source, Repository repository, Histories histories)
+            throws IOException, InterruptedException {
         List<Base> bases = new ArrayList<>();
         for (Source.Part part : source.parts()) {
             Manifest.Disk previous = histories.previous(part);
@@ -49,7 +44,7 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
                                         part.name(), foreign ? "; the one it has belongs to another repository" : ""));
             }
             String obstacle = bitmapObstacle(part, previous, bitmap);
-            obstacle = obstacle == null ? chainObstacle(part, previous, repository, encrypted) : obstacle;
+            obstacle = obstacle == null ? repository.chainObstacle(part.name(), previous) : obstacle;
             if (obstacle != null) {
                 return full(source, obstacle);
             }
@@ -81,20 +76,6 @@ record BackupPlan(Source source, List<Base> bases, @Nullable String fullReason) 
         }
         return (marker == null ? "a dirty bitmap of the last backup of %s is missing" : "%s was shrunk and grown again")
                 .formatted(part.name());
-    }
-
-    private static @Nullable String chainObstacle(
-            Source.Part part, Manifest.Disk previous, Repository repository, boolean encrypted)
-            throws InterruptedException {
-        int length = repository.manifest().chain(previous.file()).size();
-        if (length >= CHAIN_MAX) {
-            return "the chain of %s has %d images; `lockstep backup prune` keeps it shorter"
-                    .formatted(part.name(), length);
-        }
-        if (repository.manifest().image(previous.file()).encrypted() != encrypted) {
-            return "the last backup of %s is not encrypted".formatted(part.name());
-        }
-        return new Verifier(repository, Verifier.Depth.LENGTH).damage(previous.file());
     }
 
     /// Returns the backing file for the image of a part, or null.

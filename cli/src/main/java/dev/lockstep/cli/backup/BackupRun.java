@@ -3,11 +3,10 @@ package dev.lockstep.cli.backup;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.BackupWriter;
 import dev.lockstep.backup.Interruption;
 import dev.lockstep.backup.Manifest;
-import dev.lockstep.backup.NewImage;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.backup.Verifier;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.text.Sizes;
@@ -91,7 +90,7 @@ final class BackupRun {
             throw new IOException("all disks of a pair are backed up together; leave out --disk");
         }
         repository.cleanUp();
-        checkKey();
+        repository.checkKey();
         objects.removeJobs();
         Map<String, JsonNode> nodes = server.nodes();
         List<Source> sources =
@@ -106,7 +105,7 @@ final class BackupRun {
         for (Source source : sources) {
             BackupPlan plan = request.full()
                     ? BackupPlan.full(source, "--full was given")
-                    : BackupPlan.of(source, repository, histories, repository.hasKey());
+                    : BackupPlan.of(source, repository, histories);
             plans.add(plan);
             if (plan.fullReason() != null) {
                 report.accept("full backup: " + plan.fullReason());
@@ -120,8 +119,12 @@ final class BackupRun {
         }
         try (Closer connections = new Closer()) {
             List<Server> peers = pair == null ? List.of() : preparePeers(pair, connections);
-            try {
-                return commit(id, plans, histories, copy(id, plans, peers.isEmpty() ? null : pair));
+            List<BackupWriter.Target> targets = plans.stream()
+                    .flatMap(plan -> plan.source().parts().stream()
+                            .map(part -> new BackupWriter.Target(part.name(), part.sizeBytes(), plan.backing(part))))
+                    .toList();
+            try (BackupWriter writer = new BackupWriter(repository, id, targets, Map.of(), request.compress())) {
+                return commit(writer, histories, copy(writer, plans, peers.isEmpty() ? null : pair));
             } finally {
                 cleanUp(peers);
             }
@@ -132,29 +135,6 @@ final class BackupRun {
     @Nullable
     String thawFailure() {
         return thawFailure;
-    }
-
-    /// Ensures that a repository with encrypted images gets no backup in plain text or under another key.
-    private void checkKey() throws IOException, InterruptedException {
-        Manifest manifest = repository.manifest();
-        List<String> encrypted = manifest.images().keySet().stream()
-                .filter(file -> manifest.image(file).encrypted())
-                .toList();
-        if (!encrypted.isEmpty() && !repository.hasKey()) {
-            throw new IOException("the repository is encrypted; pass --encrypt and --key-file, or use another one");
-        }
-        Verifier verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
-        for (String file : encrypted.reversed()) {
-            try {
-                repository.checkKey(file);
-                return;
-            } catch (IOException e) {
-                // A damaged image must not prevent the backup that replaces it.
-                if (verifier.damage(file) == null) {
-                    throw e;
-                }
-            }
-        }
     }
 
     /// Adds the new bitmaps on each secondary, and returns the monitors of those on which that was possible.
@@ -213,19 +193,18 @@ final class BackupRun {
     /// Writes the images, and returns whether the secondary's new bitmaps cover every write since the backup.
     ///
     /// @param pair the pair's earlier status if its secondary has the new bitmaps, else null
-    private boolean copy(int id, List<BackupPlan> plans, @Nullable JsonNode pair)
+    private boolean copy(BackupWriter writer, List<BackupPlan> plans, @Nullable JsonNode pair)
             throws IOException, InterruptedException {
-        try (Closer images = new Closer();
-                TargetServer targets = new TargetServer(request.listener())) {
+        try (TargetServer targets = new TargetServer(request.listener())) {
             ArrayNode actions = Json.array();
             for (BackupPlan plan : plans) {
                 String name = objects.prefix() + plans.indexOf(plan);
-                addTarget(name, targets.export(plan.source(), createImages(id, plan, images)));
+                addTarget(name, targets.export(plan.source(), prepareParts(writer, plan)));
                 addActions(actions, name, plan);
             }
             startJobs(actions);
             boolean peerCovered = pair != null && isInSync(pair, server.query("colo-status"));
-            awaitJobs(plans.size());
+            awaitJobs(plans.size(), writer);
             objects.removeJobs();
             return peerCovered;
         }
@@ -248,23 +227,18 @@ final class BackupRun {
         });
     }
 
-    private Manifest.Backup commit(int id, List<BackupPlan> plans, Histories histories, boolean peerCovered)
-            throws IOException, InterruptedException {
+    private Manifest.Backup commit(BackupWriter writer, Histories histories, boolean peerCovered) throws IOException {
         List<Manifest.Disk> disks = new ArrayList<>();
-        List<NewImage> written = new ArrayList<>();
-        for (BackupPlan plan : plans) {
-            for (Source.Part part : plan.source().parts()) {
-                NewImage image = image(id, plan, part);
-                Manifest.Disk previous = histories.previous(part);
-                written.add(image);
-                disks.add(new Manifest.Disk(
-                        part.name(),
-                        part.sizeBytes(),
-                        image.file(),
-                        peerCovered ? List.of(bitmap(part), peerBitmap(part)) : List.of(bitmap(part)),
-                        previous == null ? image.file() : previous.history(),
-                        part.identity()));
-            }
+        for (Source.Part part : bitmaps.keySet()) {
+            String file = writer.file(part.name());
+            Manifest.Disk previous = histories.previous(part);
+            disks.add(new Manifest.Disk(
+                    part.name(),
+                    part.sizeBytes(),
+                    file,
+                    peerCovered ? List.of(bitmap(part), peerBitmap(part)) : List.of(bitmap(part)),
+                    previous == null ? file : previous.history(),
+                    part.identity()));
         }
         List<Manifest.Backup> backups = new ArrayList<>();
         for (Manifest.Backup backup : repository.manifest().backups()) {
@@ -280,25 +254,14 @@ final class BackupRun {
             report.accept("warning: the clock is behind the time of backup %s, %s"
                     .formatted(backups.getLast().id(), backups.getLast().localTime()));
         }
-        backups.add(new Manifest.Backup(id, time.toString(), false, disks));
-        repository.commit(backups, written);
-        return backups.getLast();
+        return writer.commit(time, disks, null, backups);
     }
 
-    private NewImage image(int id, BackupPlan plan, Source.Part part) {
-        return new NewImage(
-                Manifest.fileName(id, part.name()),
-                part.sizeBytes(),
-                plan.backing(part),
-                request.compress(),
-                repository.hasKey());
-    }
-
-    /// Creates the image and the new bitmap of each part.
-    private List<Gate> createImages(int id, BackupPlan plan, Closer images) throws IOException, InterruptedException {
+    /// Adds the new bitmap of each part, and returns their target disks.
+    private List<Gate> prepareParts(BackupWriter writer, BackupPlan plan) throws IOException, InterruptedException {
         List<Gate> gates = new ArrayList<>();
         for (Source.Part part : plan.source().parts()) {
-            gates.add(image(id, plan, part).create(repository, images));
+            gates.add(writer.disk(part.name()));
             String notPersistent = objects.addBitmap(part.node(), bitmap(part), part.sizeBytes());
             if (notPersistent != null) {
                 report.accept("warning: the first backup of %s after a restart of the server will be full: %s"
@@ -363,13 +326,18 @@ final class BackupRun {
         actions.addObject().put("type", type).set("data", data);
     }
 
-    private void awaitJobs(int count) throws IOException, InterruptedException {
+    private void awaitJobs(int count, BackupWriter writer) throws IOException, InterruptedException {
         long started = System.nanoTime();
         long reported = -1;
         while (true) {
             List<JsonNode> jobs = objects.jobs();
             for (JsonNode job : jobs) {
                 if (job.has("error")) {
+                    try {
+                        writer.checkWrites();
+                    } catch (IOException e) {
+                        throw failure(Failure.sentence(e));
+                    }
                     throw failure(job.path("error").asText());
                 }
             }
@@ -392,7 +360,7 @@ final class BackupRun {
             if (concluded) {
                 return;
             }
-            repository.startWriteback();
+
             server.awaitChange();
         }
     }
@@ -414,7 +382,8 @@ final class BackupRun {
     private void cleanUp(List<Server> peers) {
         try {
             Interruption.shield(() -> {
-                // This also rereads the manifest, which decides which bitmaps stay.
+                // This also rereads the manifest, which decides which bitmaps stay. It fails if another run has taken
+                // over, whose jobs and bitmaps have the same prefix.
                 repository.cleanUp();
                 objects.removeJobs();
                 objects.removeUnusedBitmaps(repository.manifest());

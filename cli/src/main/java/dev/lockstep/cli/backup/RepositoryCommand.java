@@ -2,8 +2,9 @@ package dev.lockstep.cli.backup;
 
 import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Interruption;
+import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.backup.RepositoryFiles;
+import dev.lockstep.backup.s3.S3Settings;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.concurrent.Callable;
@@ -12,9 +13,14 @@ import picocli.CommandLine.Option;
 
 /// A subcommand of `lockstep backup`. A signal interrupts it, and the process exits once it has cleaned up.
 abstract class RepositoryCommand implements Callable<Integer> {
-    @Option(names = "--repo", required = true, paramLabel = "DIR", description = "The directory of the backups.")
+    @Option(
+            names = "--repo",
+            required = true,
+            paramLabel = "LOCATION",
+            description =
+                    "The directory of the backups, or s3://BUCKET/PREFIX with the settings of the AWS_* variables and files.")
     @SuppressWarnings("NullAway.Init")
-    Path directory;
+    String repo;
 
     /// A subcommand that opens images.
     abstract static class WithKey extends RepositoryCommand {
@@ -44,7 +50,11 @@ abstract class RepositoryCommand implements Callable<Integer> {
         return null;
     }
 
+    Location location() throws IOException {
+        return Location.parse(repo, Location.isS3(repo) ? S3Settings.fromEnvironment(System.getenv()) : null);
+    }
+
     Repository open(Repository.Access access) throws IOException {
-        return new Repository(directory, access, new RepositoryFiles(), key());
+        return Repository.open(location(), access, key());
     }
 }

@@ -15,7 +15,9 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Model.CommandSpec;
 import picocli.CommandLine.Option;
+import picocli.CommandLine.Spec;
 
 /// `lockstep backup run`.
 @Command(
@@ -32,6 +34,10 @@ import picocli.CommandLine.Option;
             "The first backup is full. Later ones copy only what a dirty bitmap has recorded. If the bitmap cannot be used, the backup is full and the reason is printed."
         })
 final class RunCommand extends RepositoryCommand.WithKey {
+    @Spec
+    @SuppressWarnings("NullAway.Init")
+    private CommandSpec spec;
+
     @Mixin
     private MonitorOption monitor = new MonitorOption();
 
@@ -102,14 +108,18 @@ final class RunCommand extends RepositoryCommand.WithKey {
     void execute() throws IOException, InterruptedException {
         Address source = monitor.volumePrimary();
         if (skipSecondary && !source.equals(monitor.address())) {
-            System.out.println("skipped: this host is not the volume's primary");
-            return;
+            throw new IOException(
+                    "no backup was taken: --skip-secondary would skip the volume, whose primary is at %s and can move at any time. Leave out --skip-secondary"
+                            .formatted(source));
         }
         BackupRun.Request request = request(source);
         try (Server server = new QmpConnection(
                 source, (address, listener) -> monitor.connect(address, MonitorOption.CONNECT_TIMEOUT, listener))) {
             JsonNode pair = BackupRun.pairStatus(server);
-            if (skipSecondary && pair != null && pair.path("role").asText().equals("secondary")) {
+            if (skipSecondary
+                    && !spec.commandLine().getParseResult().hasMatchedOption("--volume")
+                    && pair != null
+                    && pair.path("role").asText().equals("secondary")) {
                 System.out.println("skipped: this node is the secondary");
                 return;
             }
@@ -145,7 +155,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
                 InstantSource.system());
     }
 
-    private void print(Manifest.Backup backup, Manifest manifest) {
+    private void print(Manifest.Backup backup, Manifest manifest) throws IOException {
         for (Manifest.Disk disk : backup.disks()) {
             Manifest.Image image = manifest.image(disk.file());
             System.out.printf(
@@ -154,7 +164,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
                     disk.name(),
                     BackupList.type(image),
                     Sizes.human(image.bytes()),
-                    directory.resolve(disk.file()));
+                    location().describe(disk.file()));
         }
     }
 }

@@ -4,8 +4,6 @@ import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Verifier;
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.raw.RawDevice;
 import dev.lockstep.cli.common.PairTlsOptions;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.PrivateSocket;
@@ -119,12 +117,11 @@ final class ServeCommand extends RepositoryCommand.WithKey {
             Verifier verifier = new Verifier(repository, noVerify ? Verifier.Depth.LENGTH : Verifier.Depth.CHECKSUM);
             List<Export> exports = new ArrayList<>();
             for (Manifest.Disk disk : name == null ? backup.disks() : List.of(BackupList.disk(backup, name))) {
-                verifier.require(disk, "serve");
-                Gate image = repository.openChain(disk.file(), resources);
+                verifier.require(disk.file(), "serve " + disk.name());
                 exports.add(new Export(
                         disk.name(),
                         "backup %s of %s".formatted(backup.id(), backup.localTime()),
-                        Gate.readOnly(RawDevice.window(image, 0, disk.sizeBytes()))));
+                        repository.openDisk(disk, resources)));
             }
             return exports;
         }

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.RepositoryFiles;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -166,7 +165,7 @@ class BackupFaultTest {
             assertEquals("full", backups.run(disks.address, disk));
             int step = 0;
             for (boolean fired = true; fired; step += Rounds.stride(3)) {
-                int before = Repository.readManifest(backups.directory).nextId() - 1;
+                int before = backups.manifest().nextId() - 1;
                 Backups.write(disk, (long) (step % 4) * CLUSTER, 512, step + 1);
                 Faults faults = new Faults(step, kill);
                 boolean succeeded = true;

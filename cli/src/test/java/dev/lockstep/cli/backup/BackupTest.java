@@ -132,7 +132,7 @@ class BackupTest {
 
     private static String bitmap(Backups backups) throws IOException {
         return "{'node': 'a-node', 'name': '%s'}"
-                .formatted(Repository.readManifest(backups.directory)
+                .formatted(backups.manifest()
                         .backups()
                         .getLast()
                         .disks()

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.EncryptionKey;
+import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
@@ -71,7 +72,7 @@ final class Backups {
     }
 
     Manifest manifest() throws IOException {
-        return Repository.readManifest(directory);
+        return Repository.readManifest(Location.parse(directory.toString(), null));
     }
 
     /// Runs a subcommand on this repository, and returns its error message or an empty string.

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.RepositoryFiles;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.backup.RetentionPolicy;
@@ -179,7 +180,7 @@ class PruneTest {
                             .findPath("dirty-bitmaps")
                             .size());
         }
-        assertEquals(List.of(1, 1 + BackupPlan.CHAIN_MAX), full);
+        assertEquals(List.of(1, 1 + Repository.CHAIN_MAX), full);
         // Day 400 is Thursday, 4 February 2027.
         List<Integer> monthEnds = List.of(90, 120, 151, 181, 212, 243, 273, 304, 334, 365);
         assertEquals(

@@ -29,9 +29,14 @@ class RetentionTest {
     private void add(String disk, String... times) {
         for (String time : times) {
             String file = Manifest.fileName(backups.size() + 1, disk);
-            images.put(file, new Manifest.Image(null, 0, "0".repeat(64), false, false));
+            images.put(file, new Manifest.Image(null, 0, "0".repeat(64), false, false, false));
             backups.add(new Manifest.Backup(
-                    backups.size() + 1, time, false, List.of(new Manifest.Disk(disk, 0, file, List.of(), disk, ""))));
+                    backups.size() + 1,
+                    time,
+                    false,
+                    List.of(new Manifest.Disk(disk, 0, file, List.of(), disk, "")),
+                    null,
+                    null));
         }
     }
 

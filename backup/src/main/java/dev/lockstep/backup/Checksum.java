@@ -1,0 +1,54 @@
+package dev.lockstep.backup;
+
+import dev.lockstep.block.graph.Gate;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.HexFormat;
+
+/// The checksums of images.
+///
+/// A new image has the SHA-256 of the SHA-256s of its chunks. Unlike that of the whole file, it can be computed while
+/// the image is written, although the header comes last.
+final class Checksum {
+    static final int CHUNK_BYTES = 1 << 20;
+    static final int DIGEST_BYTES = 32;
+
+    /// Large enough to hide the latency of an S3 request.
+    private static final int READ_BYTES = 8 * CHUNK_BYTES;
+
+    private Checksum() {}
+
+    static MessageDigest sha256() {
+        try {
+            return MessageDigest.getInstance("SHA-256");
+        } catch (NoSuchAlgorithmException e) {
+            throw new IllegalStateException(e);
+        }
+    }
+
+    /// Returns the SHA-256 of a buffer's remaining bytes, and leaves its position.
+    static byte[] ofChunk(ByteBuffer chunk) {
+        MessageDigest digest = sha256();
+        digest.update(chunk.duplicate());
+        return digest.digest();
+    }
+
+    /// Reads a file, and returns its checksum in hexadecimal.
+    ///
+    /// @param chunked false for the SHA-256 of the whole file
+    static String of(Gate file, boolean chunked) throws IOException, InterruptedException {
+        MessageDigest digest = sha256();
+        ByteBuffer buffer = ByteBuffer.allocate((int) Math.min(READ_BYTES, file.size()));
+        for (long offset = 0; offset < file.size(); offset += READ_BYTES) {
+            file.read(offset, buffer.clear().limit((int) Math.min(READ_BYTES, file.size() - offset)));
+            for (int at = 0; at < buffer.limit(); at += CHUNK_BYTES) {
+                ByteBuffer chunk = buffer.slice(at, Math.min(CHUNK_BYTES, buffer.limit() - at));
+                digest.update(chunked ? ByteBuffer.wrap(ofChunk(chunk)) : chunk);
+            }
+            Interruption.check();
+        }
+        return HexFormat.of().formatHex(digest.digest());
+    }
+}

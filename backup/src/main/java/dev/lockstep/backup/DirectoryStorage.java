@@ -1,0 +1,224 @@
+package dev.lockstep.backup;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Gate;
+import java.io.IOException;
+import java.io.InputStream;
+import java.nio.ByteBuffer;
+import java.nio.file.AccessDeniedException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.util.List;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// A repository in a directory.
+///
+/// An image is written as `FILE.REPOSITORY.WRITER.new`, and then staged as `FILE.REPOSITORY.CHECKSUM`. The stored
+/// manifest decides whether a staged file becomes `FILE` or is deleted. Only files with the repository's random ID in
+/// their names, and those that the manifest lists as garbage, are ever deleted.
+final class DirectoryStorage implements Storage {
+    /// With less free space than this, a failed commit is attributed to a full file system.
+    private static final long FULL_BYTES = 1 << 20;
+
+    private final Path directory;
+    private final RepositoryFiles files;
+    private final DirectoryLock lock;
+
+    DirectoryStorage(Path directory, RepositoryFiles files) {
+        this.directory = directory.toAbsolutePath();
+        this.files = files;
+        lock = new DirectoryLock(this.directory, files);
+    }
+
+    @Override
+    public void lock(Repository.Access access) throws IOException {
+        if (access == Repository.Access.CREATE && !Files.isDirectory(directory)) {
+            Files.createDirectories(
+                    directory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
+            files.syncDirectory(directory);
+        }
+        lock.acquire(access);
+    }
+
+    @Override
+    public void requireLock() throws IOException {
+        lock.require();
+    }
+
+    @Override
+    public @Nullable Manifest readManifest() throws IOException {
+        Path file = path(Manifest.FILE);
+        if (Files.notExists(file) || Files.isRegularFile(directory)) {
+            return null;
+        }
+        if (!Files.isReadable(file)) {
+            throw new IOException("cannot read the repository %s: permission denied. Run the command as its owner"
+                    .formatted(directory));
+        }
+        try (InputStream json = Files.newInputStream(file)) {
+            return Manifest.read(json, file.toString());
+        }
+    }
+
+    @Override
+    public void writeManifest(Manifest manifest) throws IOException {
+        Path temporary = lock.newManifest();
+        files.write(temporary, manifest.toBytes());
+        files.syncDirectory(temporary);
+        lock.require();
+        rename(temporary, path(Manifest.FILE));
+        files.syncDirectory(temporary);
+    }
+
+    private void rename(Path from, Path to) throws IOException {
+        try {
+            files.rename(from, to);
+        } catch (NoSuchFileException e) {
+            lock.require();
+            throw e;
+        }
+    }
+
+    @Override
+    public List<String> names() throws IOException {
+        try (Stream<Path> all = Files.list(directory)) {
+            return all.map(file -> file.getFileName().toString()).sorted().toList();
+        }
+    }
+
+    @Override
+    public boolean replacesImages() {
+        return true;
+    }
+
+    @Override
+    public long length(Manifest manifest, String file) throws IOException {
+        return Files.size(locate(manifest, file));
+    }
+
+    @Override
+    public BlockDevice open(Manifest manifest, String file) throws IOException {
+        Path found = locate(manifest, file);
+        if (!Files.isRegularFile(found)) {
+            throw new NoSuchFileException(found.toString());
+        }
+        if (!Files.isReadable(found)) {
+            throw new AccessDeniedException(found.toString());
+        }
+        return FileDevice.open(FileOptions.of(found).asReadOnly());
+    }
+
+    @Override
+    public Upload create(Manifest manifest, String file, long bytesMax) throws IOException {
+        Path temporary = path("%s.%s.%s.new"
+                .formatted(file, manifest.repository(), lock.token().substring(0, 8)));
+        BlockDevice device = files.create(temporary);
+        Gate gate = new Gate(device);
+        return new Upload() {
+            @Override
+            public void write(long offset, ByteBuffer chunk) throws IOException {
+                gate.grow(offset + chunk.remaining());
+                gate.write(offset, chunk, WriteFlag.NONE);
+            }
+
+            @Override
+            public void finish(Manifest.Image entry) throws IOException {
+                if (gate.size() != entry.bytes()) {
+                    gate.resize(entry.bytes());
+                }
+                gate.flush();
+                device.close();
+                rename(temporary, staged(manifest, file, entry));
+            }
+
+            @Override
+            public void close() throws IOException {
+                device.close();
+            }
+        };
+    }
+
+    @Override
+    public void cleanUp(Manifest manifest) throws IOException {
+        // A file that is listed before the lock is confirmed cannot be that of a later writer.
+        List<String> names = names();
+        lock.require();
+        files.syncDirectory(path(Manifest.FILE));
+        for (String file : manifest.images().keySet()) {
+            Path current = locate(manifest, file);
+            if (!current.equals(path(file))) {
+                rename(current, path(file));
+                files.syncDirectory(current);
+            }
+        }
+        String temporary =
+                "%s\\.%s\\.(([0-9a-f]{8}\\.)?new|[0-9a-f]{16})".formatted(Manifest.IMAGE_NAME, manifest.repository());
+        for (String name : names) {
+            if (name.matches(temporary)
+                    || manifest.garbage().contains(name)
+                    || path(name).equals(lock.newManifest())) {
+                files.delete(path(name));
+            }
+        }
+    }
+
+    @Override
+    public boolean makeSpace(IOException failure, Manifest manifest, List<String> dropped) throws IOException {
+        if (!String.valueOf(failure.getMessage()).matches(".*(No space left|quota exceeded).*")
+                && Files.getFileStore(directory).getUsableSpace() >= FULL_BYTES) {
+            return false;
+        }
+        for (String file : dropped) {
+            lock.require();
+            files.delete(locate(manifest, file));
+        }
+        // Some file systems release the space only with their next commit.
+        files.syncDirectory(path(Manifest.FILE));
+        return true;
+    }
+
+    @Override
+    public boolean contains(Path file) throws IOException {
+        return file.toRealPath().startsWith(directory.toRealPath());
+    }
+
+    private Path path(String file) {
+        return directory.resolve(file);
+    }
+
+    private Path staged(Manifest manifest, String file, Manifest.Image image) {
+        return path(
+                "%s.%s.%s".formatted(file, manifest.repository(), image.sha256().substring(0, 16)));
+    }
+
+    /// Returns where an image is, which after an unfinished commit is its staged name.
+    private Path locate(Manifest manifest, String file) {
+        Manifest.Image image = manifest.images().get(file);
+        if (image == null) {
+            return path(file);
+        }
+        // Format 1 staged files without the repository's ID.
+        return Stream.of(
+                        staged(manifest, file, image),
+                        path(file + "." + image.sha256().substring(0, 16)))
+                .filter(Files::exists)
+                .findFirst()
+                .orElse(path(file));
+    }
+
+    @Override
+    public void close() throws IOException {
+        lock.close();
+    }
+
+    @Override
+    public String toString() {
+        return directory.toString();
+    }
+}

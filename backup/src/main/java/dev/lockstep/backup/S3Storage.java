@@ -1,0 +1,134 @@
+package dev.lockstep.backup;
+
+import dev.lockstep.backup.s3.Bucket;
+import dev.lockstep.backup.s3.ObjectReader;
+import dev.lockstep.backup.s3.Payload;
+import dev.lockstep.block.BlockDevice;
+import java.io.ByteArrayInputStream;
+import java.io.IOException;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// A repository under a prefix of an S3 bucket.
+///
+/// The manifest is replaced only if it still has the ETag that this writer gave it, and a new writer first rewrites
+/// it. No image name is used twice, so an upload or a deletion that arrives late cannot affect a listed image.
+final class S3Storage implements Storage {
+    private final Bucket bucket;
+    private final String prefix;
+    private final ObjectReader reader;
+    private @Nullable S3Lease lease;
+
+    /// The ETag of the manifest that this writer has stored; null before the repository exists.
+    private @Nullable String etag;
+
+    /// A manifest that was sent without a known outcome, and may still arrive.
+    private @Nullable Manifest unconfirmed;
+
+    /// @param prefix empty, or ends in a slash
+    S3Storage(Bucket bucket, String prefix) {
+        this.bucket = bucket;
+        this.prefix = prefix;
+        reader = new ObjectReader(bucket);
+    }
+
+    @Override
+    public void lock(Repository.Access access) throws IOException {
+        if (access == Repository.Access.READ) {
+            return;
+        }
+        lease = new S3Lease(bucket, prefix + "lock", this);
+        Bucket.Contents stored = bucket.get(prefix + Manifest.FILE);
+        if (stored != null) {
+            etag = stored.etag();
+            writeManifest(parse(stored).revised());
+        }
+    }
+
+    @Override
+    public void requireLock() throws IOException {
+        confirm();
+        Bucket.Stat stored = bucket.stat(prefix + Manifest.FILE);
+        if (stored == null || !stored.etag().equals(etag)) {
+            throw RepositoryBusyException.takenOver(this);
+        }
+    }
+
+    @Override
+    public @Nullable Manifest readManifest() throws IOException {
+        confirm();
+        Bucket.Contents stored = bucket.get(prefix + Manifest.FILE);
+        return stored == null ? null : parse(stored);
+    }
+
+    private Manifest parse(Bucket.Contents stored) throws IOException {
+        return Manifest.read(new ByteArrayInputStream(stored.bytes()), bucket.describe(prefix + Manifest.FILE));
+    }
+
+    @Override
+    public void writeManifest(Manifest manifest) throws IOException {
+        confirm();
+        unconfirmed = manifest;
+        confirm();
+    }
+
+    /// Sends the unconfirmed manifest, after which no earlier attempt can take effect.
+    private void confirm() throws IOException {
+        if (unconfirmed != null) {
+            String written =
+                    bucket.put(prefix + Manifest.FILE, Payload.of(unconfirmed.toBytes()), etag, unconfirmed.revision());
+            unconfirmed = null;
+            if (written == null) {
+                throw RepositoryBusyException.takenOver(this);
+            }
+            etag = written;
+        }
+    }
+
+    @Override
+    public List<String> names() throws IOException {
+        return bucket.list(prefix);
+    }
+
+    @Override
+    public boolean replacesImages() {
+        return false;
+    }
+
+    @Override
+    public long length(Manifest manifest, String file) throws IOException {
+        return open(manifest, file).size();
+    }
+
+    @Override
+    public BlockDevice open(Manifest manifest, String file) throws IOException {
+        return reader.open(prefix + file);
+    }
+
+    @Override
+    public Upload create(Manifest manifest, String file, long bytesMax) throws IOException {
+        return new S3Upload(bucket, prefix + file, bytesMax, this::requireLock);
+    }
+
+    @Override
+    public void cleanUp(Manifest manifest) throws IOException {
+        requireLock();
+        for (String file : manifest.garbage()) {
+            bucket.abortUploads(prefix + file);
+            bucket.delete(prefix + file);
+        }
+    }
+
+    @Override
+    public void close() {
+        if (lease != null) {
+            lease.close();
+            lease = null;
+        }
+    }
+
+    @Override
+    public String toString() {
+        return bucket.describe(prefix).replaceFirst("/$", "");
+    }
+}

@@ -1,0 +1,73 @@
+package dev.lockstep.backup;
+
+import dev.lockstep.block.BlockDevice;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// The files of a repository. `toString` returns their location.
+///
+/// There is one writer at a time, which renews a lease. Another writer takes over when the lease has expired. Safety
+/// does not depend on that timing: once [#lock] has returned, no earlier writer can replace the manifest, and none
+/// deletes anything that this writer needs.
+interface Storage extends Closeable {
+    /// How long a writer that has stopped renewing its lease blocks others.
+    Duration LEASE = Duration.ofSeconds(30);
+
+    /// Acquires the access, or throws a [RepositoryBusyException].
+    void lock(Repository.Access access) throws IOException;
+
+    /// Throws a [RepositoryBusyException] if another writer has taken over.
+    void requireLock() throws IOException;
+
+    /// Returns the stored manifest, or null if there is none. This needs no lock.
+    @Nullable
+    Manifest readManifest() throws IOException;
+
+    /// Replaces the manifest atomically and durably. After a failure it may be the old or the new one.
+    void writeManifest(Manifest manifest) throws IOException;
+
+    /// Returns the names of all files, sorted.
+    List<String> names() throws IOException;
+
+    /// Returns whether an image can be replaced. If not, a new image gets its final name at once, so the manifest must
+    /// list it as garbage beforehand.
+    boolean replacesImages();
+
+    /// Returns the length of a listed image.
+    ///
+    /// @throws NoSuchFileException if it is missing
+    long length(Manifest manifest, String file) throws IOException;
+
+    /// Opens an image read-only, whether or not the manifest lists it.
+    BlockDevice open(Manifest manifest, String file) throws IOException;
+
+    /// Starts a new image.
+    ///
+    /// @param bytesMax an upper bound of its length
+    Upload create(Manifest manifest, String file, long bytesMax) throws IOException;
+
+    /// Completes or undoes an unfinished commit, and deletes the manifest's garbage and the temporary files.
+    ///
+    /// @param manifest the stored manifest
+    void cleanUp(Manifest manifest) throws IOException;
+
+    /// Deletes listed images if that is the only way to store a manifest without them, and returns whether it did.
+    ///
+    /// @param failure why the manifest could not be stored
+    default boolean makeSpace(IOException failure, Manifest manifest, List<String> files) throws IOException {
+        return false;
+    }
+
+    /// Returns whether a local file belongs to the repository.
+    default boolean contains(Path file) throws IOException {
+        return false;
+    }
+
+    /// Releases the lock. Open images stay readable.
+    @Override
+    void close() throws IOException;
+}

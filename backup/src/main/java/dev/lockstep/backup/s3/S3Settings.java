@@ -1,0 +1,113 @@
+package dev.lockstep.backup.s3;
+
+import dev.lockstep.block.text.TextFile;
+import java.io.IOException;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.TreeMap;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
+
+/// How an S3 server is reached. [#toString] omits the credentials.
+///
+/// @param endpoint the URL of a private server, whose buckets are addressed by path; null for Amazon S3
+/// @param certificates the trusted certificate authorities in PEM; null for those of the JDK
+/// @hidden
+public record S3Settings(
+        @Nullable String endpoint,
+        String region,
+        String accessKey,
+        String secretKey,
+        @Nullable String sessionToken,
+        @Nullable String certificates) {
+    /// @throws IllegalArgumentException if a value is malformed
+    public S3Settings {
+        if (endpoint != null
+                && !endpoint.matches("https?://([A-Za-z0-9.-]+|\\[[0-9A-Fa-f:.]+])(:[0-9]{1,5})?(/[\\w.~/-]*)?")) {
+            throw new IllegalArgumentException("the S3 endpoint must be a URL such as https://s3.example.com:9000");
+        }
+        if (!region.matches("[\\w-]+")) {
+            throw new IllegalArgumentException("the S3 region must be a name such as eu-west-1");
+        }
+        if (secretKey.isEmpty() || !(accessKey + Objects.toString(sessionToken, "")).matches("\\p{Graph}+")) {
+            throw new IllegalArgumentException("the S3 credentials are empty or contain invalid characters");
+        }
+    }
+
+    /// Reads the `AWS_*` variables, and the credentials and configuration files. No metadata service is asked.
+    public static S3Settings fromEnvironment(Map<String, String> variables) throws IOException {
+        AwsProfile profile = new AwsProfile(variables);
+        // The parts of a key must come from one place.
+        boolean exported = profile.variable("AWS_ACCESS_KEY_ID") != null;
+        Function<String, @Nullable String> credential =
+                name -> exported ? profile.variable(name.toUpperCase(Locale.ROOT)) : profile.setting(name);
+        String accessKey = credential.apply("aws_access_key_id");
+        String secretKey = credential.apply("aws_secret_access_key");
+        if (accessKey == null || secretKey == null) {
+            throw new IOException(
+                    "there are no S3 credentials. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or aws_access_key_id and aws_secret_access_key in "
+                            + profile.describe());
+        }
+        String authorities = profile.value("ca_bundle", "AWS_CA_BUNDLE");
+        try {
+            return new S3Settings(
+                    profile.value("endpoint_url", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
+                    Objects.requireNonNullElse(
+                            profile.value("region", "AWS_REGION", "AWS_DEFAULT_REGION"), "us-east-1"),
+                    accessKey,
+                    secretKey,
+                    credential.apply("aws_session_token"),
+                    authorities == null
+                            ? null
+                            : TextFile.read(profile.path(authorities)).lenientText());
+        } catch (IllegalArgumentException e) {
+            throw new IOException(
+                    "%s. Correct the AWS_* variables or %s".formatted(e.getMessage(), profile.describe()), e);
+        }
+    }
+
+    /// Returns the values that are set, including the credentials, for [#fromMap].
+    public Map<String, String> toMap() {
+        Map<String, String> values =
+                new TreeMap<>(Map.of("region", region, "access-key", accessKey, "secret-key", secretKey));
+        values.compute("endpoint", (_, _) -> endpoint);
+        values.compute("session-token", (_, _) -> sessionToken);
+        values.compute("certificates", (_, _) -> certificates);
+        return values;
+    }
+
+    /// Reverses [#toMap]. Throws an [IllegalArgumentException] if a value is missing or malformed.
+    public static S3Settings fromMap(Map<String, String> values) {
+        return new S3Settings(
+                values.get("endpoint"),
+                values.getOrDefault("region", ""),
+                values.getOrDefault("access-key", ""),
+                values.getOrDefault("secret-key", ""),
+                values.get("session-token"),
+                values.get("certificates"));
+    }
+
+    /// Returns the URL of a bucket, without a final slash and without the scheme's default port.
+    public String url(String bucket) {
+        if (endpoint != null) {
+            return endpoint.replaceFirst(endpoint.startsWith("https:") ? ":443(?=/|$)" : ":80(?=/|$)", "")
+                            .replaceFirst("/+$", "")
+                    + "/" + bucket;
+        }
+        String host = "s3.%s.amazonaws.com%s".formatted(region, region.startsWith("cn-") ? ".cn" : "");
+        // Amazon's certificate does not cover a bucket name with dots.
+        return bucket.contains(".") ? "https://%s/%s".formatted(host, bucket) : "https://%s.%s".formatted(bucket, host);
+    }
+
+    /// Removes the credentials from a server's message.
+    String redact(String message) {
+        String clean = message.replace(secretKey, "***").replace(accessKey, "***");
+        return sessionToken == null ? clean : clean.replace(sessionToken, "***");
+    }
+
+    @Override
+    public String toString() {
+        return "%s in %s".formatted(Objects.requireNonNullElse(endpoint, "Amazon S3"), region);
+    }
+}

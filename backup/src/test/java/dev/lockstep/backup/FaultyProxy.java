@@ -1,0 +1,106 @@
+package dev.lockstep.backup;
+
+import java.io.ByteArrayInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyStore;
+import java.security.cert.CertificateFactory;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLSocketFactory;
+import javax.net.ssl.TrustManagerFactory;
+
+/// An HTTP proxy in front of the test's S3 server, which lets a rule drop or replace replies.
+final class FaultyProxy implements AutoCloseable {
+    /// Sends the request to the server, and returns the whole reply.
+    interface Forward {
+        String send() throws IOException;
+    }
+
+    /// Returns the reply to a request, or an empty string to close the connection. Bytes are Latin-1 characters.
+    interface Rule {
+        String reply(String head, Forward forward) throws IOException;
+    }
+
+    volatile Rule rule = (_, forward) -> forward.send();
+
+    private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
+    private final int serverPort;
+    private final SSLSocketFactory tls;
+
+    FaultyProxy(int serverPort, Path certificate) throws IOException, GeneralSecurityException {
+        this.serverPort = serverPort;
+        KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
+        store.load(null, null);
+        store.setCertificateEntry(
+                "s3",
+                CertificateFactory.getInstance("X.509")
+                        .generateCertificate(new ByteArrayInputStream(Files.readAllBytes(certificate))));
+        TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+        trust.init(store);
+        SSLContext context = SSLContext.getInstance("TLS");
+        context.init(null, trust.getTrustManagers(), null);
+        tls = context.getSocketFactory();
+        Thread.ofPlatform().daemon().start(() -> {
+            try {
+                while (true) {
+                    Socket client = listener.accept();
+                    Thread.ofPlatform().daemon().start(() -> serve(client));
+                }
+            } catch (IOException _) {
+                // Closed.
+            }
+        });
+    }
+
+    String endpoint() {
+        return "http://127.0.0.1:" + listener.getLocalPort();
+    }
+
+    static String reply(int status, String body) {
+        return "HTTP/1.1 %d X\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
+                .formatted(status, body.length(), body);
+    }
+
+    static String error(int status, String code) {
+        return reply(status, "\n  <Error><Code>%s</Code><Message>injected</Message></Error>".formatted(code));
+    }
+
+    private void serve(Socket client) {
+        try (client) {
+            InputStream in = client.getInputStream();
+            StringBuilder head = new StringBuilder();
+            for (int next; head.indexOf("\r\n\r\n") < 0 && (next = in.read()) >= 0; ) {
+                head.append((char) next);
+            }
+            Matcher length = Pattern.compile("Content-Length: ([0-9]+)").matcher(head);
+            byte[] body = in.readNBytes(length.find() ? Integer.parseInt(length.group(1)) : 0);
+            String reply = rule.reply(head.toString(), () -> {
+                try (Socket server = tls.createSocket("127.0.0.1", serverPort)) {
+                    server.getOutputStream()
+                            .write(head.toString()
+                                    .replace("keep-alive", "close")
+                                    .getBytes(StandardCharsets.ISO_8859_1));
+                    server.getOutputStream().write(body);
+                    return new String(server.getInputStream().readAllBytes(), StandardCharsets.ISO_8859_1);
+                }
+            });
+            client.getOutputStream().write(reply.getBytes(StandardCharsets.ISO_8859_1));
+        } catch (IOException _) {
+            // The client repeats the request.
+        }
+    }
+
+    @Override
+    public void close() throws IOException {
+        listener.close();
+    }
+}
