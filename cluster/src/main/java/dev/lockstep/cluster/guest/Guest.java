@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.guest;
 
 import java.util.HashSet;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.function.Consumer;
@@ -17,6 +18,8 @@ import java.util.function.Consumer;
 /// @param error the cause of the last such failure; empty if there was none
 /// @param condition what applies to the instance beyond its phase. Hosts of format 1 drop it
 /// @param restartCause why the guest was last restarted, since it was last stopped; empty if it was not
+/// @param histories each volume's history when the host's service stopped, until that host has found that no
+///     writes were lost meanwhile
 record Guest(
         Definition definition,
         Request request,
@@ -28,7 +31,8 @@ record Guest(
         Set<String> failed,
         String error,
         Condition condition,
-        String restartCause) {
+        String restartCause,
+        Map<String, String> histories) {
     /// The destination of a migration that any host may accept.
     static final String ANY_HOST = "*";
 
@@ -91,6 +95,7 @@ record Guest(
     Guest {
         condition = Objects.requireNonNullElse(condition, Condition.NORMAL);
         restartCause = Objects.requireNonNullElse(restartCause, "");
+        histories = Map.copyOf(Objects.requireNonNullElse(histories, Map.of()));
         fenced = Set.copyOf(fenced);
         deposed = Set.copyOf(deposed);
         failed = Set.copyOf(failed);
@@ -109,7 +114,8 @@ record Guest(
                 Set.of(),
                 "",
                 Condition.NORMAL,
-                "");
+                "",
+                Map.of());
     }
 
     String name() {
@@ -164,6 +170,10 @@ record Guest(
 
     Guest in(Condition next) {
         return edit(draft -> draft.condition = next);
+    }
+
+    Guest withHistories(Map<String, String> next) {
+        return edit(draft -> draft.histories = next);
     }
 
     /// Lets better hosts take a guest that is starting, or ends that offer.
@@ -267,6 +277,9 @@ record Guest(
     private Guest edit(Consumer<Draft> change) {
         Draft draft = new Draft();
         change.accept(draft);
+        if (draft.phase != Phase.RUNNING) {
+            draft.histories = Map.of();
+        }
         Guest next = draft.build();
         if (!next.writers().equals(writers()) || (next.phase == Phase.STARTING && phase != Phase.STARTING)) {
             draft.fenced.clear();
@@ -283,6 +296,7 @@ record Guest(
         String error = Guest.this.error;
         Condition condition = Guest.this.condition;
         String restartCause = Guest.this.restartCause;
+        Map<String, String> histories = Guest.this.histories;
         final Set<String> fenced = new HashSet<>(Guest.this.fenced);
         final Set<String> deposed = new HashSet<>(Guest.this.deposed);
         final Set<String> failed = new HashSet<>(Guest.this.failed);
@@ -304,7 +318,8 @@ record Guest(
                     failed,
                     error,
                     condition,
-                    restartCause);
+                    restartCause,
+                    histories);
         }
     }
 }

@@ -11,8 +11,10 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
@@ -71,12 +73,14 @@ final class GuestAgent implements AutoCloseable {
         if (!guest.host().equals(host.name())) {
             return Storage.UNAVAILABLE;
         }
-        if (volumes.stream().anyMatch(host.volumes()::hasLostWrites)) {
+        // A volume that serves has a history, so this comes first.
+        boolean serving = volumes.stream().allMatch(volume -> host.volumes().serves(volume, 0));
+        if (volumes.stream().anyMatch(host.volumes()::hasLostWrites)
+                || guest.histories().entrySet().stream()
+                        .anyMatch(it -> host.volumes().mayLackWrites(it.getKey(), it.getValue()))) {
             return Storage.WRITES_LOST;
         }
-        return volumes.stream().allMatch(volume -> host.volumes().serves(volume, 0))
-                ? Storage.SERVING
-                : Storage.UNAVAILABLE;
+        return serving ? Storage.SERVING : Storage.UNAVAILABLE;
     }
 
     /// Returns whether the start order lets a guest start. If not, it returns after a short pause.
@@ -106,8 +110,14 @@ final class GuestAgent implements AutoCloseable {
                         || latest.condition().forcesRestart()) {
                     return latest;
                 }
-                boolean lost = storage(latest) == Storage.WRITES_LOST;
-                return latest.in(lost ? Guest.Condition.WRITES_LOST : Guest.Condition.SERVICE_STOPPED);
+                if (storage(latest) == Storage.WRITES_LOST) {
+                    return latest.in(Guest.Condition.WRITES_LOST);
+                }
+                Map<String, String> histories = new HashMap<>(latest.histories());
+                for (String volume : latest.definition().volumes()) {
+                    host.volumes().history(volume).ifPresent(it -> histories.put(volume, it));
+                }
+                return latest.in(Guest.Condition.SERVICE_STOPPED).withHistories(histories);
             });
         }
     }

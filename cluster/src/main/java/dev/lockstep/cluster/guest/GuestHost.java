@@ -47,6 +47,12 @@ public record GuestHost(String name, Address export, PairTls tls, Volumes volume
         /// Whether a supervised volume lacks writes that this host has acknowledged. It does not block.
         boolean hasLostWrites(String volume);
 
+        /// Returns a token for the history of a volume's primary; empty before the first route. It does not block.
+        Optional<String> history(String volume);
+
+        /// Whether a volume may have lost writes since it had a [#history]. It does not block.
+        boolean mayLackWrites(String volume, String history);
+
         /// Whether this host has a route to the primary of a volume, and offers at least this size. It does not
         /// block.
         boolean serves(String volume, long minBytes);

@@ -9,6 +9,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
@@ -191,6 +192,9 @@ final class GuestRules {
         if (context.storage() == Storage.WRITES_LOST) {
             return store(guest.in(Condition.WRITES_LOST));
         }
+        if (context.storage() == Storage.SERVING && !guest.histories().isEmpty()) {
+            return store(guest.withHistories(Map.of()));
+        }
         boolean halts = context.shutdown() == Shutdown.SHUT_DOWN || context.shutdown() == Shutdown.POWER_OFF;
         if (halts && condition != Condition.HALTING) {
             return store(guest.in(Condition.HALTING));
@@ -248,7 +252,7 @@ final class GuestRules {
             // This also fences a guest that should stop, whose host cannot report that it has.
             return when(!waitsForService, Vacancy.HOST_LOST);
         }
-        if (!wanted || guest.condition().forcesRestart()) {
+        if (!wanted || guest.condition().forcesRestart() || !guest.histories().isEmpty()) {
             return Optional.empty();
         }
         boolean drained = hosts.drained().contains(guest.host());

@@ -4,10 +4,14 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.guest.GuestHost;
+import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.colo.node.ReplicaNode;
 import java.io.IOException;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 
@@ -49,6 +53,27 @@ record GuestVolumes(NodeHost nodes, CatalogStore store, ClusterClient client) im
     @Override
     public boolean hasLostWrites(String volume) {
         return nodes.served(volume).filter(it -> it.volume().hasLostWrites()).isPresent();
+    }
+
+    private Optional<Identity> identity(String volume) {
+        return nodes.served(volume).map(it -> it.volume().history());
+    }
+
+    @Override
+    public Optional<String> history(String volume) {
+        return identity(volume).map(it -> it.generation().toString());
+    }
+
+    @Override
+    public boolean mayLackWrites(String volume, String history) {
+        try {
+            Nonce generation = Nonce.parse(history);
+            return identity(volume)
+                    .filter(now -> now.lossSince(new Identity(now.pair(), generation, List.of(), 0)) != WriteLoss.NONE)
+                    .isPresent();
+        } catch (IllegalArgumentException _) {
+            return true;
+        }
     }
 
     @Override

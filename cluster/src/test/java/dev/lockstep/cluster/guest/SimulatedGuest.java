@@ -173,7 +173,7 @@ final class SimulatedGuest {
                     && record.host().equals(name)
                     && record.phase() == Guest.Phase.RUNNING
                     && !record.condition().forcesRestart()) {
-                change(it -> it.in(Guest.Condition.SERVICE_STOPPED));
+                change(it -> it.in(Guest.Condition.SERVICE_STOPPED).withHistories(Map.of("data", "1")));
             }
             killService();
             answers = true;

@@ -265,8 +265,7 @@ public final class Volume implements AutoCloseable {
     }
 
     /// Returns the history of the last primary that a route led to, or null before the first route.
-    @Nullable
-    Identity history() {
+    public @Nullable Identity history() {
         lock.lock();
         try {
             return history;
