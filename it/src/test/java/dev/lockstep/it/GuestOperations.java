@@ -1,0 +1,233 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.time.Duration;
+import java.time.LocalDateTime;
+import java.util.Comparator;
+import java.util.List;
+import java.util.stream.Stream;
+
+/// Outages, shutdowns and resizes of a cluster with a [UefiGuest], as `docs/guests.md` describes them.
+///
+/// Each scenario begins and ends with all hosts online and the guest running, and checks the data inside the
+/// guest.
+record GuestOperations(List<Host> hosts, UefiGuest guest) {
+    private static final Guide GUESTS = Guide.read("guests");
+    private static final Guide CLUSTER = Guide.read("cluster");
+
+    /// A [CounterGuest]. Its name sorts after the other guest's, so it is the one that moves away.
+    private static final String VPN = "vpn";
+
+    private static final int START_DELAY_SECONDS = 3;
+
+    /// Shortens QEMU's reconnect delay from the guest's next start on.
+    void shortenReconnectDelay() {
+        host().run("""
+            virsh dumpxml --inactive %1$s | sed "s/reconnect delay='[0-9]*'/reconnect delay='2'/" >short.xml
+            virsh define short.xml
+            lockstep guest add %1$s --restart-after 5""".formatted(guest.name()));
+    }
+
+    /// Adds a guest that starts first and runs on another host.
+    void addRival() throws IOException {
+        Host host = host();
+        host.run("lockstep volume create vpn --from guest.qcow2");
+        String disk = """
+            <disk type='network'><target dev='vda'/><source protocol='nbd' name='vpn'>
+            <host transport='unix' socket='/run/lockstep/cluster.sock'/></source></disk>""";
+        Files.writeString(host.file("root/vpn.xml"), CounterGuest.domain(disk).replace(">vm1<", ">vpn<"));
+        host.run("virsh define vpn.xml; lockstep guest add vpn --restart-after 5");
+        assertEquals(
+                "vpn: start order 1, start delay 3 s",
+                host.run(GUESTS.get("lockstep guest set vpn --start-order").replace("30", "" + START_DELAY_SECONDS)));
+        String reply = host.run(GUESTS.get("lockstep guest set vpn --apart-from") + " 2>&1");
+        assertTrue(reply.contains("it shares %s with the guest vm1".formatted(host.name())), reply);
+        host.run(CLUSTER.get("lockstep cluster status --wait"));
+        host.eventually("lockstep guest list | grep -E '^vpn +running' | grep -v " + host.name());
+        Peer.Result rejected = host.attempt("lockstep guest migrate vpn " + host.name());
+        assertTrue(rejected.errors().contains("it is kept apart from vm1"), rejected::toString);
+    }
+
+    void removeRival() {
+        host().run("lockstep guest stop vpn; lockstep guest remove vpn; lockstep volume delete vpn");
+    }
+
+    /// Runs `cluster shutdown`, and starts the services again. It needs [#addRival].
+    void shutDownAndStart() {
+        Host host = host();
+        guest.write(host, "shutdown");
+        host.run(CLUSTER.get("lockstep cluster shutdown"));
+        hosts.forEach(each -> each.run("! pgrep qemu-system"));
+        assertTrue(logged(VPN, "shutting down").isAfter(logged(guest.name(), "shutting down")));
+
+        hosts.forEach(each -> each.run(CLUSTER.get("systemctl start lockstep@cluster") + " --no-block"));
+        guest.assertHas(awaitHost(), "shutdown");
+        assertStartedInOrder();
+    }
+
+    /// Powers all hosts off at once, while the guest takes seconds to shut down and writes last.
+    void powerOffAllHosts() {
+        Host host = host();
+        guest.write(host, "poweroff");
+        long _ = guest.begin(host, """
+            init=$(pidof dd); kill -STOP $init
+            dd if=$(readlink /proc/$init/fd/0) of=/dev/null bs=24 count=1
+            sleep 8; echo written | tee /mnt/vda/last >/mnt/vdb/last; sync; kill -KILL $init""");
+        guest.run(host, "until [ $(pidof dd | wc -w) = 2 ]; do sleep 0.1; done");
+        // The shutdown may kill the command.
+        hosts.forEach(each -> each.attempt("systemctl poweroff"));
+        await().atMost(Host.TIMEOUT)
+                .until(() -> hosts.stream()
+                        .noneMatch(each -> Files.exists(each.hosts().share().resolve(each.name() + ".on"))));
+
+        hosts.forEach(each -> each.hosts().rig("on", each.name()).expectSuccess());
+        hosts.forEach(Host::awaitBoot);
+        Host next = awaitHost();
+        guest.assertHas(next, "poweroff");
+        assertEquals("written\nwritten", guest.run(next, "cat /mnt/vda/last /mnt/vdb/last; rm /mnt/vd?/last"));
+        next.run(CLUSTER.get("lockstep cluster status --wait"));
+    }
+
+    /// Checks the last start of both guests.
+    void assertStartedInOrder() {
+        assertFalse(logged(guest.name(), "starting up")
+                .isBefore(logged(VPN, "starting up").plusSeconds(START_DELAY_SECONDS)));
+        host().eventually("! " + runs(VPN));
+    }
+
+    /// Returns the last time at which libvirt has logged an event of a domain, on any host.
+    private LocalDateTime logged(String domain, String event) {
+        return hosts.stream()
+                .flatMap(each -> each.run("grep -as ': %s' /var/log/libvirt/qemu/%s.log || :".formatted(event, domain))
+                        .lines())
+                .map(line -> LocalDateTime.parse(line.substring(0, 23).replace(' ', 'T')))
+                .max(Comparator.naturalOrder())
+                .orElseThrow();
+    }
+
+    /// Stops the service of the guest's host for longer than the reconnect delay and `--restart-after`. It needs
+    /// [#shortenReconnectDelay].
+    void stopLocalService() {
+        Host host = host();
+        Host other = othersThan(host).getFirst();
+        String boot = guest.bootId(host);
+        long writer = beginWriting(host, "service");
+        host.run("systemctl stop lockstep@cluster");
+        host.eventually("virsh domstate --reason %s | grep 'paused (I/O error)'".formatted(guest.name()));
+        await().during(Duration.ofSeconds(8))
+                .atMost(Host.TIMEOUT)
+                .pollInterval(Duration.ofSeconds(2))
+                .until(() -> other.attempt(isListed("paused \\(service stopped\\) +" + host.name()))
+                                .exit()
+                        == 0);
+        host.run("systemctl start lockstep@cluster");
+        assertContinued(host, boot, writer, "service");
+    }
+
+    /// Disconnects all hosts for longer than a request of another client would wait.
+    void switchOutage() {
+        Host host = host();
+        String boot = guest.bootId(host);
+        long writer = beginWriting(host, "switch");
+        hosts.forEach(each -> each.setConnected(false));
+        await().during(Duration.ofSeconds(140))
+                .atMost(Host.TIMEOUT)
+                .pollInterval(Duration.ofSeconds(5))
+                .until(() -> host.attempt(runs(guest.name())).exit() == 0);
+        hosts.forEach(each -> each.setConnected(true));
+        assertContinued(host, boot, writer, "switch");
+    }
+
+    /// Stores a word, and then keeps writing to both disks until `/tmp/stop` exists.
+    private long beginWriting(Host host, String word) {
+        guest.write(host, word);
+        return guest.begin(host, """
+            until rm /tmp/stop 2>/dev/null; do
+              for disk in /mnt/vda /mnt/vdb; do dd if=/dev/urandom of=$disk/busy bs=4k count=4 conv=fsync 2>/dev/null; done
+              sleep 0.2
+            done""");
+    }
+
+    private void assertContinued(Host host, String boot, long writer, String word) {
+        host.eventually("virsh domstate %s | grep running".formatted(guest.name()));
+        guest.awaitBoot(host);
+        guest.run(host, "touch /tmp/stop");
+        guest.finish(host, writer);
+        guest.assertHas(host, word);
+        assertEquals(boot, guest.bootId(host));
+        assertEquals("", guest.run(host, "dmesg | grep -i 'I/O error\\|EXT4-fs error' || :"));
+        host.eventually(isListed("running +" + host.name()));
+        host.run(CLUSTER.get("lockstep cluster status --wait"));
+    }
+
+    void suspendAndResume() {
+        Host host = host();
+        host.run("virsh suspend " + guest.name());
+        host.eventually(isListed("paused \\(operator\\)"));
+        assertEquals("paused", host.run("virsh domstate " + guest.name()));
+        assertEquals(
+                "%s: running on %s".formatted(guest.name(), host.name()),
+                othersThan(host).getFirst().run("lockstep guest start " + guest.name()));
+        assertEquals("running", host.run("virsh domstate " + guest.name()));
+    }
+
+    /// Grows the volume of `vdb` from another host, while the guest is idle.
+    void resize() {
+        Host host = host();
+        guest.write(host, "resize");
+        othersThan(host).getFirst().run(GUESTS.get("lockstep volume resize").replaceAll("vda [0-9]+G", "vdb 48M"));
+        guest.run(host, """
+            for try in $(seq 100); do [ $(cat /sys/block/vdb/size) = 98304 ] || sleep 0.1; done
+            echo end | dd of=/dev/vdb bs=1M seek=47 conv=fsync; echo 3 >/proc/sys/vm/drop_caches
+            dd if=/dev/vdb bs=1M skip=47 | head -n 1 | grep -x end""");
+        guest.assertHas(host, "resize");
+    }
+
+    /// Cuts the power of both guests' hosts, one after the other. It needs [#addRival].
+    void failOverBesideRival() {
+        Host dead = host();
+        guest.write(dead, "failover");
+        dead.cutPower();
+        Host heir = awaitHost();
+        assertNotEquals(0, heir.attempt(runs(VPN)).exit());
+        guest.assertHas(heir, "failover");
+        dead.powerOn();
+        heir.run(CLUSTER.get("lockstep cluster status --wait"));
+    }
+
+    private String isListed(String pattern) {
+        return "lockstep guest list | grep -E '^%s +%s'".formatted(guest.name(), pattern);
+    }
+
+    private static String runs(String domain) {
+        return "test -e /run/libvirt/qemu/%s.pid".formatted(domain);
+    }
+
+    private Stream<Host> running() {
+        return hosts.stream().filter(each -> each.attempt(runs(guest.name())).exit() == 0);
+    }
+
+    private Host host() {
+        List<Host> running = running().toList();
+        assertEquals(1, running.size(), () -> "the guest runs on " + running);
+        return running.getFirst();
+    }
+
+    private Host awaitHost() {
+        await().atMost(Host.TIMEOUT)
+                .pollInterval(Duration.ofSeconds(1))
+                .until(() -> running().findAny().isPresent());
+        return host();
+    }
+
+    private List<Host> othersThan(Host host) {
+        return hosts.stream().filter(other -> !other.equals(host)).toList();
+    }
+}
