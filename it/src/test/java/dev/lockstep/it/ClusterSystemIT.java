@@ -29,9 +29,10 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 
-/// Carries out `docs/cluster.md` on three [Hosts] under systemd and libvirt, with a [CounterGuest].
+/// Carries out `docs/cluster.md` and `docs/guests.md` on three [Hosts] under systemd and libvirt.
 ///
-/// The tests are [Stages]. From the second on, each begins and ends with a healthy cluster and a running guest.
+/// The tests are [Stages], each of which ends with a healthy cluster and a running guest `vm1`. That is a
+/// [UefiGuest] first, and from order 100 on a [CounterGuest], which boots faster.
 @NeedsRoot
 @Isolated("under the load of other tests, a host would count as lost")
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
@@ -46,6 +47,8 @@ class ClusterSystemIT {
 
     @SuppressWarnings("NullAway.Init")
     private Hosts hosts;
+
+    private final UefiGuest uefi = new UefiGuest("vm1");
 
     @RegisterExtension
     final Stages stages = new Stages(() -> all().forEach(host -> System.out.println(
@@ -68,9 +71,55 @@ class ClusterSystemIT {
         String install =
                 Guide.read("install").get("apt-get install").lines().findFirst().orElseThrow();
         concurrently(all(), host -> host.run(install + "\n" + GUIDE.get("apt-get install")));
+        new GuestStateScenarios(all(), UefiGuest.install(hosts.get("alpha"), uefi.name())).followGuide();
+    }
+
+    private GuestOperations operations() {
+        return new GuestOperations(all(), uefi);
+    }
+
+    @Test
+    @Order(50)
+    void guests_keep_apart_and_stop_and_start_in_order() throws IOException {
+        operations().shortenReconnectDelay();
+        operations().addRival();
+        operations().shutDownAndStart();
+    }
+
+    @Test
+    @Order(51)
+    void the_guest_sees_a_resize_and_rides_out_a_stop_of_its_service() {
+        operations().resize();
+        operations().suspendAndResume();
+        operations().stopLocalService();
+    }
+
+    @Test
+    @Order(52)
+    void a_poweroff_of_all_hosts_loses_no_write() {
+        operations().powerOffAllHosts();
+        operations().assertStartedInOrder();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(53)
+    void the_guest_rides_out_a_long_outage_of_the_switch() {
+        operations().switchOutage();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(54)
+    void a_failover_avoids_the_host_of_a_rival() {
+        operations().failOverBesideRival();
+    }
+
+    @Test
+    @Order(100)
+    void a_domain_on_a_new_volume_is_added_and_migrated() throws IOException {
+        operations().removeGuests();
         Host alpha = hosts.get("alpha");
-        String join = joinCommand(alpha.run(GUIDE.get("lockstep cluster init")));
-        othersThan(alpha).forEach(host -> host.run(join));
         alpha.run(GUIDE.get("lockstep volume create"));
         Files.writeString(alpha.file("root/vm1.xml"), CounterGuest.domain(DISK));
         alpha.run(GUIDE.get("virsh define"));
@@ -85,22 +134,26 @@ class ClusterSystemIT {
     }
 
     @Test
-    @Order(2)
+    @Order(102)
     void the_guest_is_restarted_after_a_crash_and_stays_off_after_a_shutdown() {
         Host host = guestHost();
         int boots = counters(host).boots();
         host.run("kill -KILL $(cat /run/libvirt/qemu/vm1.pid)");
         assertRunsOn(host, boots + 1);
 
+        host.run("kill -TERM $(cat /run/libvirt/qemu/vm1.pid)");
+        assertRunsOn(host, boots + 2);
+        host.eventually("lockstep guest list | grep 'restarted because QEMU was terminated by a signal'");
+
         host.run(GUIDE.get("virsh shutdown") + " vm1");
         host.eventually("lockstep guest list --json | grep '\"state\" *: *\"stopped\"'");
         host.run("! " + RUNS_GUEST);
         othersThan(host).getFirst().run(GUIDE.get("lockstep guest start"));
-        assertRunsOn(host, boots + 2);
+        assertRunsOn(host, boots + 3);
     }
 
     @Test
-    @Order(3)
+    @Order(103)
     void a_dead_hosts_guest_is_restarted_and_its_replica_is_rebuilt() throws IOException {
         Host dead = guestHost();
         Host survivor = othersThan(dead).getFirst();
@@ -126,7 +179,7 @@ class ClusterSystemIT {
     }
 
     @Test
-    @Order(4)
+    @Order(104)
     void a_partitioned_instance_keeps_running_and_cannot_write() {
         Host deposed = guestHost();
         int boots = counters(deposed).boots();
@@ -138,7 +191,7 @@ class ClusterSystemIT {
 
         deposed.setConnected(true);
         deposed.eventually("journalctl -u lockstep@cluster | grep 'a write was rejected'");
-        assertEquals("running", deposed.run("virsh domstate vm1"));
+        deposed.eventually("virsh domstate --reason vm1 | grep 'paused (I/O error)'");
         assertWrites(heir, boots + 1);
 
         deposed.run("systemctl start lockstep-guest.socket");
@@ -149,7 +202,7 @@ class ClusterSystemIT {
     }
 
     @Test
-    @Order(5)
+    @Order(105)
     void the_guest_keeps_running_through_a_rolling_reboot() {
         int boots = counters(guestHost()).boots();
         for (Host host : all()) {
@@ -163,17 +216,7 @@ class ClusterSystemIT {
 
     @Test
     @SoakOnly
-    @Order(6)
-    void the_guest_starts_after_all_hosts_were_shut_down() {
-        CounterGuest before = counters(guestHost());
-        all().stream().map(Host::reboot).toList().forEach(Runnable::run);
-        hosts.get("alpha").eventually(booted(before.boots() + 1));
-        assertRunsOn(guestHost(), before.boots() + 1);
-    }
-
-    @Test
-    @SoakOnly
-    @Order(7)
+    @Order(107)
     void the_guest_starts_after_a_reboot_of_its_host_and_after_a_power_failure() throws Exception {
         Host host = guestHost();
         CounterGuest before = counters(host);
@@ -189,7 +232,7 @@ class ClusterSystemIT {
     }
 
     @Test
-    @Order(8)
+    @Order(108)
     void bad_requests_are_rejected() throws IOException {
         Host host = guestHost();
         String volume = DISK;
@@ -222,7 +265,7 @@ class ClusterSystemIT {
     }
 
     @Test
-    @Order(9)
+    @Order(109)
     void a_removed_guest_releases_its_volume() {
         Host host = guestHost();
         Host other = othersThan(host).getFirst();
@@ -236,7 +279,7 @@ class ClusterSystemIT {
 
     @Test
     @SoakOnly
-    @Order(10)
+    @Order(110)
     void a_reinstalled_host_replaces_its_etcd_member() {
         Host alpha = hosts.get("alpha");
         Host charlie = hosts.get("charlie");

@@ -42,7 +42,9 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
         String disk = """
             <disk type='network'><target dev='vda'/><source protocol='nbd' name='vpn'>
             <host transport='unix' socket='/run/lockstep/cluster.sock'/></source></disk>""";
-        Files.writeString(host.file("root/vpn.xml"), CounterGuest.domain(disk).replace(">vm1<", ">vpn<"));
+        Files.writeString(
+                host.file("root/vpn.xml"),
+                CounterGuest.domain(disk).replace(">vm1<", ">vpn<").replace("6f1d", "1111"));
         host.run("virsh define vpn.xml; lockstep guest add vpn --restart-after 5");
         assertEquals(
                 "vpn: start order 1, start delay 3 s",
@@ -55,8 +57,14 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
         assertTrue(rejected.errors().contains("it is kept apart from vm1"), rejected::toString);
     }
 
-    void removeRival() {
-        host().run("lockstep guest stop vpn; lockstep guest remove vpn; lockstep volume delete vpn");
+    /// Removes both guests, their domains and their volumes.
+    void removeGuests() {
+        Host host = host();
+        for (String name : List.of(guest.name(), VPN)) {
+            host.run("lockstep guest stop --force %1$s; lockstep guest remove %1$s".formatted(name));
+            hosts.forEach(each -> each.run("! virsh domuuid %1$s || virsh undefine --keep-nvram %1$s".formatted(name)));
+        }
+        host.run("for volume in vpn vm1-{vda,vdb,nvram,tpm}; do lockstep volume delete $volume; done");
     }
 
     /// Runs `cluster shutdown`, and starts the services again. It needs [#addRival].
@@ -190,7 +198,7 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
         guest.assertHas(host, "resize");
     }
 
-    /// Cuts the power of both guests' hosts, one after the other. It needs [#addRival].
+    /// Cuts the power of the guest's host. It needs [#addRival].
     void failOverBesideRival() {
         Host dead = host();
         guest.write(dead, "failover");
