@@ -41,8 +41,8 @@ public final class UnixListener implements Channel {
         return new UnixListener(UnixSocket.open("bind", path), false);
     }
 
-    /// Listens on a bound socket that another process has passed. [#close] does not interrupt its [#accept], so call
-    /// [#awaitClient] first.
+    /// Listens on a bound socket that another process has passed. [#close] does not interrupt its [#accept], so wait
+    /// with [#onClient] first.
     public static UnixListener adopt(int descriptor) throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment domain = arena.allocate(JAVA_INT);
@@ -56,9 +56,11 @@ public final class UnixListener implements Channel {
         return new UnixListener(new Descriptor(descriptor), true);
     }
 
-    /// Waits until a client connects or an eventfd is signalled, and returns whether there is a client.
-    public boolean awaitClient(Descriptor wakeUp) {
-        return socket.awaitReadable(wakeUp);
+    /// Runs an action once, when a client has connected. All listeners share its thread, so it must not block.
+    ///
+    /// @return what cancels the wait, before [#close]. The action may still follow it
+    public Runnable onClient(Runnable action) throws IOException {
+        return ReadinessWatch.shared().add(socket, action);
     }
 
     /// Waits for the next client.

@@ -58,6 +58,9 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
 
     private static final int BACKEND_CONFIG_CHANGE = 2;
 
+    /// Where cloud-hypervisor up to version 50 asks for the start of the configuration space.
+    private static final int LEGACY_CONFIG_OFFSET = 0x100;
+
     /// The bits of the payload that comes with a queue's eventfd.
     private static final int QUEUE_MASK = 0xff;
 
@@ -203,7 +206,8 @@ final class FrontEnd implements VirtQueue.Device, AutoCloseable {
 
     private void answerConfig(Message message) throws IOException {
         ByteBuffer payload = message.payload();
-        int offset = payload.getInt();
+        int asked = payload.getInt();
+        int offset = asked == LEGACY_CONFIG_OFFSET ? 0 : asked;
         int bytes = payload.getInt();
         int _ = payload.getInt();
         if (offset < 0 || bytes != payload.remaining() || offset > DeviceOptions.CONFIG_BYTES - bytes) {

@@ -3,7 +3,6 @@ package dev.lockstep.export.vhost;
 import dev.lockstep.export.Endpoint;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.SocketFile;
-import dev.lockstep.unix.Descriptor;
 import dev.lockstep.unix.UnixListener;
 import dev.lockstep.unix.UnixSocket;
 import java.io.IOException;
@@ -11,12 +10,13 @@ import java.nio.channels.ClosedChannelException;
 import java.nio.file.Path;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Serves one disk to one front end at a time. The next front end waits until the requests of the previous one have
-/// ended, so that a repeated write cannot be overtaken by its first attempt.
+/// ended, so that a repeated write cannot be overtaken by its first attempt. Without a front end it has no thread.
 ///
 /// @hidden
 public final class VhostUserServer implements Endpoint {
@@ -30,9 +30,14 @@ public final class VhostUserServer implements Endpoint {
     private final @Nullable SocketFile file;
     private final DiskSession.Source disk;
     private final DeviceOptions options;
-    private final Descriptor wakeUp;
-    private final Thread thread;
 
+    /// Guards `thread`, `cancelWait`, and changes of `closing`.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    /// The thread that serves a front end; null while the server waits for one.
+    private @Nullable Thread thread;
+
+    private Runnable cancelWait = () -> {};
     private volatile boolean closing;
     private volatile @Nullable UnixSocket client;
     private volatile @Nullable FrontEnd frontEnd;
@@ -49,14 +54,15 @@ public final class VhostUserServer implements Endpoint {
         this.file = file;
         this.disk = disk;
         this.options = options;
+        lock.lock();
         try {
-            wakeUp = Descriptor.eventFd();
+            cancelWait = listener.onClient(this::startThread);
         } catch (IOException e) {
             stopListening();
             throw e;
+        } finally {
+            lock.unlock();
         }
-        thread = Thread.ofPlatform().name("vhost-user").daemon().unstarted(this::run);
-        thread.start();
     }
 
     /// Listens at a path, where it replaces a stale socket.
@@ -81,19 +87,59 @@ public final class VhostUserServer implements Endpoint {
         }
     }
 
-    private void run() {
-        while (!closing) {
-            try {
-                if (listener.awaitClient(wakeUp) && !closing) {
-                    serve(new UnixSocket(listener.accept()));
-                }
-            } catch (IOException e) {
-                LOG.warn("{}: {}", name, e.getMessage());
-                LockSupport.parkNanos(RETRY_NANOS);
+    private void startThread() {
+        lock.lock();
+        try {
+            if (!closing) {
+                thread = Thread.ofPlatform().name("vhost-user").daemon().start(this::run);
             }
+        } catch (OutOfMemoryError e) {
+            LOG.warn("{}: cannot serve a front end: {}", name, e.getMessage());
+            thread = Thread.startVirtualThread(() -> {
+                LockSupport.parkNanos(RETRY_NANOS);
+                awaitNext();
+            });
+        } finally {
+            lock.unlock();
         }
-        stopListening();
-        wakeUp.close();
+    }
+
+    private void run() {
+        try {
+            if (!closing) {
+                serve(new UnixSocket(listener.accept()));
+            }
+        } catch (IOException e) {
+            LOG.warn("{}: {}", name, e.getMessage());
+            LockSupport.parkNanos(RETRY_NANOS);
+        } finally {
+            awaitNext();
+        }
+    }
+
+    private void awaitNext() {
+        while (!tryAwaitNext()) {
+            LockSupport.parkNanos(RETRY_NANOS);
+        }
+    }
+
+    /// Arranges for the next front end to get a thread, or stops listening. Returns false after a failure.
+    private boolean tryAwaitNext() {
+        lock.lock();
+        try {
+            if (closing) {
+                stopListening();
+            } else {
+                cancelWait = listener.onClient(this::startThread);
+            }
+            thread = null;
+            return true;
+        } catch (IOException e) {
+            LOG.warn("{}: {}", name, e.getMessage());
+            return false;
+        } finally {
+            lock.unlock();
+        }
     }
 
     private void serve(UnixSocket socket) {
@@ -112,7 +158,7 @@ public final class VhostUserServer implements Endpoint {
         } catch (InternalError _) {
             LOG.warn("{}: disconnected the front end, which has truncated its memory", name);
         } catch (RuntimeException e) {
-            thread.getUncaughtExceptionHandler().uncaughtException(thread, e);
+            Thread.currentThread().getUncaughtExceptionHandler().uncaughtException(Thread.currentThread(), e);
         } finally {
             frontEnd = null;
             client = null;
@@ -142,8 +188,16 @@ public final class VhostUserServer implements Endpoint {
     /// Ends the connection and accepts no other. A front end that reconnects repeats its unfinished requests.
     @Override
     public void hangUp() {
-        closing = true;
-        wakeUp.signal();
+        lock.lock();
+        try {
+            if (!closing && thread == null) {
+                cancelWait.run();
+                stopListening();
+            }
+            closing = true;
+        } finally {
+            lock.unlock();
+        }
         UnixSocket current = client;
         if (current != null) {
             current.close();
@@ -153,6 +207,15 @@ public final class VhostUserServer implements Endpoint {
     @Override
     public void close() throws InterruptedException {
         hangUp();
-        thread.join();
+        Thread serving;
+        lock.lock();
+        try {
+            serving = thread;
+        } finally {
+            lock.unlock();
+        }
+        if (serving != null) {
+            serving.join();
+        }
     }
 }
