@@ -138,7 +138,12 @@ public final class ClusterClient implements AutoCloseable {
 
     /// Requests another number of replicas.
     public VolumeStatus setReplicas(String name, int replicas) throws IOException, InterruptedException {
-        return volumeCommand("volume-set", named(name).put("replicas", replicas));
+        return configure(name, Json.object().put("replicas", replicas));
+    }
+
+    /// Changes the settings of a volume that are given as arguments of `volume-set`.
+    public VolumeStatus configure(String name, ObjectNode settings) throws IOException, InterruptedException {
+        return volumeCommand("volume-set", named(name).setAll(settings));
     }
 
     /// Requests that a replica moves.

@@ -13,6 +13,7 @@ import org.jspecify.annotations.Nullable;
 /// @param host the host that reports
 /// @param fault why nothing can be changed, such as an outage of etcd; null if there is no such fault
 /// @param planner the host that plans; null if there is none
+/// @param rebuildBytesPerSecond the rate at which each host sends rebuilds; null for no limit
 /// @param attention what an operator should look at, one message each; empty in a healthy cluster
 ///
 /// @hidden
@@ -22,6 +23,7 @@ public record ClusterStatus(
         @Nullable String fault,
         @Nullable String planner,
         long replaceAfterSeconds,
+        @Nullable Long rebuildBytesPerSecond,
         List<HostStatus> hosts,
         List<VolumeStatus> volumes,
         List<GuestStatus> guests,
@@ -36,7 +38,18 @@ public record ClusterStatus(
     public ClusterStatus withSchedules(List<ScheduleStatus> all) {
         List<String> notes = Stream.concat(attention.stream(), all.stream().flatMap(it -> it.notes().stream()))
                 .toList();
-        return new ClusterStatus(id, host, fault, planner, replaceAfterSeconds, hosts, volumes, guests, all, notes);
+        return new ClusterStatus(
+                id,
+                host,
+                fault,
+                planner,
+                replaceAfterSeconds,
+                rebuildBytesPerSecond,
+                hosts,
+                volumes,
+                guests,
+                all,
+                notes);
     }
 
     /// The status of a host that has not been removed.

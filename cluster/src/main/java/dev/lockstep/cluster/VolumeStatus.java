@@ -31,6 +31,7 @@ public record VolumeStatus(
         boolean settled,
         List<Replica> members,
         Scrub scrub,
+        Limits limits,
         List<String> notes) {
     /// The state of a volume in one word.
     public enum Health {
@@ -65,6 +66,9 @@ public record VolumeStatus(
             long differingBytes,
             long progressBytes,
             @Nullable String obstacle) {}
+
+    /// The limits that each host applies to its clients of the volume; 0 for none.
+    public record Limits(long iops, long bytesPerSecond) {}
 
     /// One replica.
     ///

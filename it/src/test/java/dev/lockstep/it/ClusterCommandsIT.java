@@ -172,6 +172,15 @@ class ClusterCommandsIT {
                         .at("/scrub/intervalSeconds")
                         .asInt());
         assertRejected("at least 1M", run("alpha", "cluster set --scrub-rate 0"));
+        assertEquals(
+                1 << 30,
+                json("alpha", "cluster set --rebuild-rate 1G")
+                        .path("rebuildBytesPerSecond")
+                        .asInt());
+        String limited = run("bravo", "volume set vm1 --iops 5000 --bandwidth 1G")
+                .expectSuccess()
+                .output();
+        assertTrue(limited.contains("Limits: 5000 IOPS, 1 GiB/s"), limited);
 
         String primary = json("alpha", "volume status vm1").path("primary").asText();
         assertEquals(

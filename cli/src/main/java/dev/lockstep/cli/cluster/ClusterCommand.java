@@ -275,6 +275,14 @@ public final class ClusterCommand implements Callable<Integer> {
                         "How much a host scrubs per second, over all volumes of which it is the primary. A new cluster has 32M.")
         private @Nullable Bytes scrubRate;
 
+        @Option(
+                names = "--rebuild-rate",
+                paramLabel = "BYTES",
+                description =
+                        "How much a host sends per second to rebuild or move replicas; 0 for no limit, as in a new cluster."
+                                + " It does not slow a replica that only catches up, or a rebuild for which writes wait.")
+        private @Nullable Bytes rebuildRate;
+
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
             ObjectNode changes = Json.object();
@@ -283,8 +291,11 @@ public final class ClusterCommand implements Callable<Integer> {
             if (scrubRate != null) {
                 changes.put("scrub-rate", scrubRate.count());
             }
+            if (rebuildRate != null) {
+                changes.put("rebuild-rate", rebuildRate.count());
+            }
             if (changes.isEmpty()) {
-                throw new UsageError("pass --replace-after, --scrub-interval or --scrub-rate");
+                throw new UsageError("pass --replace-after, --rebuild-rate, --scrub-interval or --scrub-rate");
             }
             JsonNode settings = client.configure(changes);
             // The service of an earlier release returns nothing.
@@ -308,6 +319,13 @@ public final class ClusterCommand implements Callable<Integer> {
             List<String> lines = new ArrayList<>();
             if (changes.has("replace-after")) {
                 lines.add("A lost replica is rebuilt after %s s.".formatted(changes.get("replace-after")));
+            }
+            if (changes.has("rebuild-rate")) {
+                long rate = changes.get("rebuild-rate").asLong();
+                lines.add(
+                        rate == 0
+                                ? "Rebuilds run at full speed."
+                                : "Each host sends up to %s/s for rebuilds.".formatted(Sizes.human(rate)));
             }
             if (changes.has("scrub-interval") || changes.has("scrub-rate")) {
                 long interval = settings.at("/scrub/intervalSeconds").asLong();

@@ -7,6 +7,7 @@ import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.catalog.ClusterSettings;
+import dev.lockstep.cluster.catalog.VhostSockets;
 import dev.lockstep.cluster.service.ClusterService;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
@@ -17,6 +18,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 import picocli.CommandLine;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
@@ -60,7 +62,8 @@ final class ServeCommand implements Callable<Integer> {
             names = "--export",
             required = true,
             paramLabel = "ADDRESS",
-            description = "Where NBD clients connect: unix:PATH or HOST:PORT. The export name is the volume's name.")
+            description = "Where NBD clients connect: unix:PATH or HOST:PORT. The export name is the volume's name."
+                    + " Beside unix:NAME.sock, the directory NAME.vhost has a vhost-user-blk socket for each volume.")
     @SuppressWarnings("NullAway.Init")
     private Address export;
 
@@ -127,11 +130,24 @@ final class ServeCommand implements Callable<Integer> {
         return ServerProcess.run(spec.qualifiedName(), () -> {
             ClusterService service = ClusterService.start(config);
             socketAccess.applyTo(List.of(export), service::close);
+            shareVhostSockets(config.export());
             metrics.serve(service.client()::execute, service::close);
             service.awaitJoining();
             return new ServerProcess.Server(
                     export.absolute().toString(), service::awaitShutdown, () -> service.stop(stopWait));
         });
+    }
+
+    /// A failure leaves the NBD socket working.
+    private static void shareVhostSockets(Address export) {
+        try {
+            if (export instanceof Address.Unix(Path socket)) {
+                VhostSockets.share(socket);
+            }
+        } catch (IOException e) {
+            LoggerFactory.getLogger("lockstep.cluster")
+                    .warn("cannot open the vhost-user-blk sockets to the clients: {}", e.getMessage());
+        }
     }
 
     /// Returns the configuration that some options of this command describe.

@@ -38,7 +38,7 @@ public final class StatusText {
         parts.add(
                 cluster.hosts().isEmpty()
                         ? "The cluster's state is unknown until a majority of etcd is available."
-                        : "%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s"
+                        : "%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s%s"
                                 .formatted(
                                         cluster.hosts().stream()
                                                 .filter(ClusterStatus.HostStatus::online)
@@ -46,7 +46,10 @@ public final class StatusText {
                                         cluster.hosts().size(),
                                         healthy,
                                         cluster.volumes().size(),
-                                        cluster.replaceAfterSeconds()));
+                                        cluster.replaceAfterSeconds(),
+                                        Optional.ofNullable(cluster.rebuildBytesPerSecond())
+                                                .map(it -> ", at up to %s/s".formatted(Sizes.human(it)))
+                                                .orElse("")));
         parts.add(table(
                 cluster.hosts(),
                 host -> Json.object()
@@ -114,8 +117,23 @@ public final class StatusText {
         List<String> lines = new ArrayList<>(List.of(volumes(List.of(volume)), "", "URI: " + volume.export()));
         // The service of an earlier release reports no scrub.
         Optional.ofNullable(volume.scrub()).ifPresent(it -> lines.add("Last scrub: " + scrub(it, volume.sizeBytes())));
+        Optional.ofNullable(volume.limits())
+                .map(StatusText::limits)
+                .filter(it -> !it.isEmpty())
+                .ifPresent(it -> lines.add("Limits: " + it));
         volume.notes().forEach(note -> lines.add("Note: " + note));
         return String.join("\n", lines);
+    }
+
+    private static String limits(VolumeStatus.Limits limits) {
+        List<String> set = new ArrayList<>();
+        if (limits.iops() > 0) {
+            set.add(limits.iops() + " IOPS");
+        }
+        if (limits.bytesPerSecond() > 0) {
+            set.add(Sizes.human(limits.bytesPerSecond()) + "/s");
+        }
+        return String.join(", ", set);
     }
 
     private static String scrub(VolumeStatus.Scrub scrub, long sizeBytes) {

@@ -1,6 +1,8 @@
 package dev.lockstep.cli.cluster;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -123,23 +125,53 @@ public final class VolumeCommand implements Callable<Integer> {
 
     @Command(
             name = "set",
-            description = "Change the number of a volume's replicas.",
-            footer = {"", "Example:", "  lockstep volume set vm1 --replicas 3"})
+            description = {
+                "Change the number of a volume's replicas, or limit its clients.",
+                "",
+                "Each host applies the limits to all its clients of the volume together. Requests above a limit wait."
+            },
+            footer = {
+                "",
+                "Examples:",
+                "  lockstep volume set vm1 --replicas 3",
+                "  lockstep volume set vm1 --iops 2000 --bandwidth 100M"
+            })
     static final class Configure extends Named {
+        @Option(names = "--replicas", paramLabel = "N", description = "The number of copies, from 1 to 5.")
+        private @Nullable Integer replicas;
+
         @Option(
-                names = "--replicas",
-                required = true,
+                names = "--iops",
                 paramLabel = "N",
-                description = "The number of copies, from 1 to 5.")
-        private int replicas;
+                description = "The most reads and writes per second, at least 10; 0 removes the limit.")
+        private @Nullable Long iops;
+
+        @Option(
+                names = "--bandwidth",
+                paramLabel = "BYTES",
+                description = "The most bytes read and written per second, at least 1M; 0 removes the limit.")
+        private @Nullable Bytes bandwidth;
 
         @Mixin
         private WaitOption wait = new WaitOption();
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            var _ = client.setReplicas(name, checkReplicas(replicas));
-            printVolume(client, name, wait.waits());
+            ObjectNode changes = Json.object();
+            if (replicas != null) {
+                changes.put("replicas", checkReplicas(replicas));
+            }
+            if (iops != null) {
+                changes.put("iops", iops);
+            }
+            if (bandwidth != null) {
+                changes.put("bandwidth", bandwidth.count());
+            }
+            if (changes.isEmpty()) {
+                throw new UsageError("pass --replicas, --iops or --bandwidth");
+            }
+            var _ = client.configure(name, changes);
+            printVolume(client, name, replicas != null && wait.waits());
         }
     }
 

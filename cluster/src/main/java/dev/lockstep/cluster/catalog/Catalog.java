@@ -88,6 +88,9 @@ public final class Catalog {
             if (key.equals(ScrubSettings.KEY) && value.isPresent()) {
                 ScrubSettings _ = RecordJson.parse(value.get(), ScrubSettings.class);
             }
+            if (key.equals(RebuildSettings.KEY) && value.isPresent()) {
+                RebuildSettings _ = RecordJson.parse(value.get(), RebuildSettings.class);
+            }
             if (key.startsWith(VolumeSettings.PREFIX) && value.isPresent()) {
                 VolumeSettings _ = RecordJson.parse(value.get(), VolumeSettings.class);
             }

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.catalog;
 
-import java.io.IOException;
 import java.time.Duration;
 
 /// How the hosts scrub the volumes. It has a key of its own, which hosts without scrubbing preserve.
@@ -30,13 +29,7 @@ public record ScrubSettings(long intervalSeconds, long bytesPerSecond) {
 
     /// Returns the settings in a catalog, or the defaults if it has no valid ones.
     public static ScrubSettings of(Catalog catalog) {
-        String text = catalog.get(KEY).orElse(null);
-        try {
-            return text == null ? DEFAULT : RecordJson.parse(text, ScrubSettings.class);
-        } catch (IOException _) {
-            // The catalog reports the key as a fault.
-            return DEFAULT;
-        }
+        return catalog.record(KEY, ScrubSettings.class).orElse(DEFAULT);
     }
 
     public boolean isEnabled() {

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.catalog;
 
 import dev.lockstep.block.filter.throttle.Rate;
-import java.io.IOException;
 import java.util.Objects;
+import org.jspecify.annotations.Nullable;
 
 /// The optional settings of a volume. They have a key of their own, which hosts of format 1 preserve.
 ///
@@ -40,13 +40,15 @@ public record VolumeSettings(long iops, long bytesPerSecond, String placedFor) {
 
     /// Returns the settings of a volume, or the defaults if the catalog has no valid ones.
     public static VolumeSettings of(Catalog catalog, VolumeRecord volume) {
-        String text = catalog.get(key(volume)).orElse(null);
-        try {
-            return text == null ? DEFAULT : RecordJson.parse(text, VolumeSettings.class);
-        } catch (IOException _) {
-            // The catalog reports the key as a fault.
-            return DEFAULT;
-        }
+        return catalog.record(key(volume), VolumeSettings.class).orElse(DEFAULT);
+    }
+
+    /// Returns the settings with other limits. Null keeps a limit.
+    public VolumeSettings withLimits(@Nullable Long nextIops, @Nullable Long nextBytesPerSecond) {
+        return new VolumeSettings(
+                Objects.requireNonNullElse(nextIops, iops),
+                Objects.requireNonNullElse(nextBytesPerSecond, bytesPerSecond),
+                placedFor);
     }
 
     public VolumeSettings withPlacedFor(String host) {

@@ -55,7 +55,8 @@ public final class ClusterService implements AutoCloseable {
         peers = new Peers(host, nodes.monitor());
         planning = new Planning(host);
         clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
-        workers = new VolumeWorkers(host, name -> new VolumeWorker(name, host, nodes, peers, clones, planning::lost));
+        workers = new VolumeWorkers(
+                host, nodes, name -> new VolumeWorker(name, host, nodes, peers, clones, planning::lost));
         creation = new VolumeCreation(host, nodes, peers);
         scrubber = new Scrubber(host, nodes);
         stopGate = new StopGate(host, nodes, peers);

@@ -7,8 +7,10 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.guest.GuestService;
@@ -55,7 +57,12 @@ final class HostCommands {
             Long scrubInterval,
 
             @Argument("How many bytes a host scrubs per second.") @Nullable
-            Long scrubRate) {}
+            Long scrubRate,
+
+            @Argument("How many bytes per second a host sends to rebuild or move replicas; 0 for no limit.") @Nullable
+            Long rebuildRate) {}
+
+    private record Limited(@Argument("The volume's name.") String name) {}
 
     private record Recover(
             @Argument(value = "Proceed even if some hosts do not respond.", otherwise = "false")
@@ -148,6 +155,11 @@ final class HostCommands {
                         Report.class,
                         it -> RecordJson.tree(
                                 workers.report(it.volume()).withSnapshots(snapshots.holdings(it.volume())))),
+                Command.action(
+                        "x-host-apply-limits",
+                        "Applies the present limits of a volume to this host's clients.",
+                        Limited.class,
+                        it -> workers.applyLimits(it.name())),
                 new Command<>(
                         "x-host-await-serving",
                         "Waits until this host serves a volume.",
@@ -259,6 +271,13 @@ final class HostCommands {
                     if (request.replaceAfter() != null) {
                         edit.put(new ClusterSettings(before.id(), request.replaceAfter(), before.rebuildsPerHost()));
                     }
+                    if (request.rebuildRate() != null) {
+                        Optional<String> older = Feature.IO_LIMITS.obstacle(view);
+                        if (older.isPresent() && request.rebuildRate() != 0) {
+                            throw new IOException("cannot set the rebuild rate: " + older.get());
+                        }
+                        edit.put(RebuildSettings.KEY, new RebuildSettings(request.rebuildRate()));
+                    }
                     ScrubSettings scrub = ScrubSettings.of(view.catalog());
                     if (request.scrubInterval() != null || request.scrubRate() != null) {
                         edit.put(
@@ -272,6 +291,7 @@ final class HostCommands {
                 .catalog();
         return Json.object()
                 .put("replaceAfterSeconds", after.settings().replaceAfterSeconds())
+                .put("rebuildBytesPerSecond", RebuildSettings.of(after).bytesPerSecond())
                 .set("scrub", RecordJson.tree(ScrubSettings.of(after)));
     }
 

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
+import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
@@ -133,6 +134,16 @@ final class Peers {
         online.stream()
                 .filter(host -> !new Serving(true).equals(results.get(host.name())))
                 .forEach(host -> LOG.warn("{}: {} does not serve the volume yet", name, host.name()));
+    }
+
+    /// Makes the online hosts apply the present limits of a volume. One that does not respond follows the catalog
+    /// later.
+    void applyLimits(String name) {
+        ClusterView view = self.store().view();
+        List<HostRecord> online = view.catalog().presentHosts().stream()
+                .filter(host -> view.online().containsKey(host.name()))
+                .toList();
+        var _ = gather(online, "x-host-apply-limits", Json.object().put("name", name), Command.Nothing.class);
     }
 
     /// Waits a limited time until the chosen hosts hold their leases, as far as they respond. A host that has just

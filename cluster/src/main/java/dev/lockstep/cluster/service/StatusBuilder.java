@@ -8,7 +8,9 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
@@ -71,12 +73,14 @@ final class StatusBuilder {
                 volume.notes().forEach(note -> attention.add("volume %s: %s".formatted(volume.name(), note))));
         guests.forEach(guest ->
                 guest.notes().forEach(note -> attention.add("guest %s: %s".formatted(guest.name(), note))));
+        long rebuildRate = RebuildSettings.of(catalog).bytesPerSecond();
         return new ClusterStatus(
                 catalog.clusterId(),
                 self,
                 fault,
                 view.isCurrent() ? view.planner().orElse(null) : null,
                 catalog.version() == 0 ? 0 : catalog.settings().replaceAfterSeconds(),
+                rebuildRate == 0 ? null : rebuildRate,
                 hosts,
                 volumes,
                 guests,
@@ -184,6 +188,7 @@ final class StatusBuilder {
         VolumeStatus.Health health = health(volume, primary, inSync);
         long sizeBytes = primary.map(it -> it.facts().sizeBytes()).orElse(volume.sizeBytes());
         ScrubReport scrub = new ScrubReport(view, volume);
+        VolumeSettings settings = VolumeSettings.of(view.catalog(), volume);
         return new VolumeStatus(
                 volume.name(),
                 volume.id(),
@@ -205,6 +210,7 @@ final class StatusBuilder {
                         && sizeBytes >= volume.sizeBytes(),
                 members,
                 scrub.status(),
+                new VolumeStatus.Limits(settings.iops(), settings.bytesPerSecond()),
                 Stream.concat(notes(volume, health, inSync, byHost).stream(), scrub.notes().stream())
                         .toList());
     }

@@ -77,9 +77,15 @@ final class VolumeCommands {
             @Argument("The volume's name.") String name,
             @Argument("The new size in bytes.") long size) {}
 
-    private record SetReplicas(
+    private record Settings(
             @Argument("The volume's name.") String name,
-            @Argument("The number of replicas.") long replicas) {}
+            @Argument("The number of replicas.") @Nullable Long replicas,
+
+            @Argument("The most reads and writes per second; 0 for no limit.") @Nullable
+            Long iops,
+
+            @Argument("The most bytes read and written per second; 0 for no limit.") @Nullable
+            Long bandwidth) {}
 
     private record Move(
             @Argument("The volume's name.") String name,
@@ -145,9 +151,9 @@ final class VolumeCommands {
                         it -> change("resize", it.name(), () -> resize(it))),
                 new Command<>(
                         "volume-set",
-                        "Requests another number of replicas.",
-                        SetReplicas.class,
-                        it -> change("change", it.name(), () -> setReplicas(it))),
+                        "Requests another number of replicas, or sets the limits of a volume's clients.",
+                        Settings.class,
+                        it -> change("change", it.name(), () -> set(it))),
                 new Command<>(
                         "volume-move",
                         "Requests that a replica moves to another host.",
@@ -321,22 +327,38 @@ final class VolumeCommands {
         return status;
     }
 
-    private void setReplicas(SetReplicas request) throws IOException, InterruptedException {
-        peers.awaitLeases(_ -> host.store().view().online().size() < request.replicas());
-        amend(request.name(), (view, volume) -> {
-            VolumeRecord next = volume.withReplicas(count(request.replicas()));
-            if (next.replicas() > volume.replicas()) {
-                new ScrubReport(view, volume).requireNoDifference();
+    private void set(Settings request) throws IOException, InterruptedException {
+        Long replicas = request.replicas();
+        peers.awaitLeases(_ -> replicas != null && host.store().view().online().size() < replicas);
+        ClusterView _ = host.store().update(view -> {
+            VolumeRecord volume = findComplete(view, request.name());
+            VolumeSettings settings =
+                    VolumeSettings.of(view.catalog(), volume).withLimits(request.iops(), request.bandwidth());
+            Optional<String> older = Feature.IO_LIMITS.obstacle(view);
+            if (older.isPresent() && (settings.iops() > 0 || settings.bytesPerSecond() > 0)) {
+                throw new IOException(older.get());
             }
-            Placement placement = new Placement(view);
-            VolumeRecord trial = placement.fill(next);
-            if (next.replicas() > volume.replicas() && trial.hosts().size() < next.replicas()) {
-                throw new IOException("%d replicas need %d hosts, and %d can have one (%s); add hosts or space"
-                        .formatted(
-                                next.replicas(), next.replicas(), trial.hosts().size(), placement.obstacles(trial)));
-            }
-            return next;
+            VolumeRecord next = replicas == null ? volume : withReplicas(view, volume, count(replicas));
+            return settings.addTo(
+                    next.equals(volume) ? new CatalogEdit() : new CatalogEdit().put(next), view.catalog(), volume);
         });
+        if (request.iops() != null || request.bandwidth() != null) {
+            peers.applyLimits(request.name());
+        }
+    }
+
+    private static VolumeRecord withReplicas(ClusterView view, VolumeRecord volume, int replicas) throws IOException {
+        VolumeRecord next = volume.withReplicas(replicas);
+        if (next.replicas() > volume.replicas()) {
+            new ScrubReport(view, volume).requireNoDifference();
+        }
+        Placement placement = new Placement(view);
+        VolumeRecord trial = placement.fill(next);
+        if (next.replicas() > volume.replicas() && trial.hosts().size() < next.replicas()) {
+            throw new IOException("%d replicas need %d hosts, and %d can have one (%s); add hosts or space"
+                    .formatted(next.replicas(), next.replicas(), trial.hosts().size(), placement.obstacles(trial)));
+        }
+        return next;
     }
 
     private void move(Move request) throws IOException, InterruptedException {

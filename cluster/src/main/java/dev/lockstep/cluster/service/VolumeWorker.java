@@ -1,9 +1,12 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.block.filter.throttle.Limits;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.plan.Reachability;
@@ -52,6 +55,7 @@ final class VolumeWorker {
     private final LocalReplica replica;
     private final InPlaceRebuild rebuild;
     private final WriterFollowing following;
+    private final VhostExport vhost;
     private final Loop loop;
 
     /// The volume that is served under the name; null if there is none.
@@ -70,6 +74,7 @@ final class VolumeWorker {
         replica = new LocalReplica(name, host, nodes, peers, clones);
         rebuild = new InPlaceRebuild(host, peers, replica);
         following = new WriterFollowing(name, host, nodes, peers);
+        vhost = new VhostExport(name, nodes, host.config().export());
         loop = new Loop(name, this::run);
     }
 
@@ -87,6 +92,16 @@ final class VolumeWorker {
         VolumeRecord volume = served;
         if (volume != null && following.sample(view, volume)) {
             wake();
+        }
+    }
+
+    /// Applies the limits of the newest view to this host's clients. It does not block.
+    synchronized void applyLimits() {
+        Catalog catalog = host.store().view().catalog();
+        VolumeRecord volume = catalog.volumes().get(name);
+        if (volume != null) {
+            VolumeSettings settings = VolumeSettings.of(catalog, volume);
+            nodes.limit(volume.selector(), Limits.ofTotals(settings.iops(), settings.bytesPerSecond()));
         }
     }
 
@@ -127,6 +142,7 @@ final class VolumeWorker {
         VolumeRecord volume = member ? view.catalog().volumes().get(name) : null;
         VolumeRecord before = served;
         if (before != null && (volume == null || !volume.id().equals(before.id()))) {
+            vhost.forget();
             replica.detach(before);
             served = null;
             attachedMembers = List.of();
@@ -149,6 +165,10 @@ final class VolumeWorker {
                             history -> host.store().view().catalog().mayBelongTo(history.toString(), volume)),
                     members);
             attachedMembers = members;
+        }
+        if (!attachedMembers.isEmpty()) {
+            applyLimits();
+            vhost.listen();
         }
         served = volume;
         if (ReplicaRules.runsReplica(view, host.name(), volume, replica.isStarted())) {

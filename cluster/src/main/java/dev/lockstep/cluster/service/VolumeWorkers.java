@@ -3,10 +3,12 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Links;
+import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.colo.node.NodeHost;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.HashMap;
@@ -30,6 +32,7 @@ final class VolumeWorkers implements AutoCloseable {
     private static final Duration SERVING_POLL_INTERVAL = Duration.ofMillis(10);
 
     private final LocalHost host;
+    private final NodeHost nodes;
     private final Function<String, VolumeWorker> factory;
     private final Loop loop = new Loop("volumes", this::dispatch);
     private final Map<String, VolumeWorker> workers = new ConcurrentHashMap<>();
@@ -37,7 +40,8 @@ final class VolumeWorkers implements AutoCloseable {
     /// The view of the last dispatch; null if the host was not a member. Used only by the loop.
     private @Nullable ClusterView dispatched;
 
-    VolumeWorkers(LocalHost host, Function<String, VolumeWorker> factory) {
+    VolumeWorkers(LocalHost host, NodeHost nodes, Function<String, VolumeWorker> factory) {
+        this.nodes = nodes;
         this.host = host;
         this.factory = factory;
     }
@@ -56,6 +60,7 @@ final class VolumeWorkers implements AutoCloseable {
             return INTERVAL;
         }
         Catalog catalog = view.catalog();
+        nodes.limitRebuilds(RebuildSettings.of(catalog).bytesPerSecond());
         Set<String> deleted = catalog.tombstones().values().stream()
                 .filter(tombstone -> tombstone.involves(host.name()))
                 .map(VolumeRecord::name)
@@ -115,6 +120,12 @@ final class VolumeWorkers implements AutoCloseable {
     /// Makes the worker of a volume look at its replica now.
     void wake(String name) {
         Optional.ofNullable(workers.get(name)).ifPresent(VolumeWorker::wake);
+    }
+
+    /// Applies a volume's present limits to this host's clients, even while its worker is busy.
+    void applyLimits(String name) throws IOException, InterruptedException {
+        ClusterView _ = host.store().refresh();
+        Optional.ofNullable(workers.get(name)).ifPresent(VolumeWorker::applyLimits);
     }
 
     /// Waits until this host serves a volume with at least this size, and returns whether it does.

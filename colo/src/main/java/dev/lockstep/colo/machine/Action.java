@@ -161,7 +161,12 @@ public sealed interface Action {
     ///
     /// @param peerRegions the regions that a member's bitmap marks, which are compared together with the primary's
     ///     marks; empty in a pair, and for a member without a bitmap, whose whole disk is compared
-    record StartCopy(Nonce session, Optional<BitSet> peerRegions) implements Action {}
+    /// @param incomplete whether the member has no complete copy of the volume; false in a pair
+    record StartCopy(Nonce session, Optional<BitSet> peerRegions, boolean incomplete) implements Action {
+        public StartCopy(Nonce session, Optional<BitSet> peerRegions) {
+            this(session, peerRegions, false);
+        }
+    }
 
     /// The start is complete: the process prints `ready:`.
     record Ready() implements Action {}

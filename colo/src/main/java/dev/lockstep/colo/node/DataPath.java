@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.Actor;
@@ -37,6 +38,7 @@ final class DataPath implements AutoCloseable {
     private final WatchedDisk watch;
     private final LongSupplier resyncRate;
     private final Optional<SnapshotDevice> snapshots;
+    private final @Nullable ThrottleGroup rebuildLimit;
     private final Gate rawDisk;
     private final WatchedDisk.Device watched;
     private final Gate disk;
@@ -61,9 +63,11 @@ final class DataPath implements AutoCloseable {
             BlockDevice image,
             SecondaryExecutor.Host host,
             WatchedDisk watch,
-            LongSupplier resyncRate)
+            LongSupplier resyncRate,
+            @Nullable ThrottleGroup rebuildLimit)
             throws IOException {
         this.resyncRate = resyncRate;
+        this.rebuildLimit = rebuildLimit;
         this.options = options;
         this.nodes = host.nodes();
         this.monitor = host.monitor();
@@ -216,7 +220,8 @@ final class DataPath implements AutoCloseable {
                 new LocalDisk(local, unreported, outOfSync, snapshots),
                 guest,
                 peers,
-                new PrimaryExecutor.Settings(options.ioTimeout, options.clearInterval, resyncRate, options.verifyEvery),
+                new PrimaryExecutor.Settings(
+                        options.ioTimeout, options.clearInterval, resyncRate, rebuildLimit, options.verifyEvery),
                 actor::post,
                 monitor::report);
         created.pair().limitHold(options.clientTimeoutNanos);

@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ArbiterComparison;
@@ -65,6 +66,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// The limit of a resync in bytes per second; 0 for none.
     private volatile long resyncRate;
 
+    private final @Nullable ThrottleGroup rebuildLimit;
+
     /// Whether the path is being replaced. Only the actor's thread sets it, and only the replacement clears it.
     private volatile boolean rebuilding;
 
@@ -96,6 +99,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         resyncRate = options.resyncRate;
         journal = resources.add(new NodeJournal(options, hosting != null, options.imageLayer.over(nodes.disk())));
         journal.device().map(HistoryCommands::of).ifPresent(monitor::register);
+        rebuildLimit = hosting == null ? null : hosting.rebuilds();
         damage = new DiskDamage(options.disks, nodes, stateFile, this::post);
 
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, damage, this::flushPeer);
@@ -109,7 +113,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         exports = new NodeExports(options, hosting, monitor, nodes, this::actor);
         resources.add(exports::closeTarget);
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
-        path = new DataPath(options, journal.disk(), host, watch, this::resyncRate);
+        path = new DataPath(options, journal.disk(), host, watch, this::resyncRate, rebuildLimit);
         resources.add(this);
         Step first = firstStep();
         if (stateFile.record().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
@@ -381,7 +385,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Builds a new path. A node that cannot do so enters the state `failed`.
     private void replacePath(ReplicaState node) throws IOException {
         try {
-            path = new DataPath(options, journal.disk(), host, watch, this::resyncRate);
+            path = new DataPath(options, journal.disk(), host, watch, this::resyncRate, rebuildLimit);
             serve(node);
         } catch (IOException e) {
             post(new Event.Failed(0, Event.FailureSource.STATE_FILE, String.valueOf(e.getMessage())));

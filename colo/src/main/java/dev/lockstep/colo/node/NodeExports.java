@@ -179,14 +179,15 @@ final class NodeExports implements HostVolume.Replica {
 
     /// Also exports a disk of the volume as a vhost-user-blk device.
     void serve(VhostUserSocket socket) throws IOException {
-        if (volume == null) {
+        if (shared == null) {
             throw new IOException("--vhost-user-blk needs sync or checkpoint mode; in colo mode, use --export");
         }
-        socket.serve(
-                volume,
-                clients,
-                () -> nodes.parts().stream()
-                        .allMatch(part -> WriteBuffering.survivesKill(daemon.graph(), part.edge())));
+        socket.serve(shared);
+    }
+
+    @Override
+    public boolean survivesKill() {
+        return nodes.parts().stream().allMatch(part -> WriteBuffering.survivesKill(daemon.graph(), part.edge()));
     }
 
     /// Offers the disks of a new path.

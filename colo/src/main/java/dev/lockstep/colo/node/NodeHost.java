@@ -3,6 +3,8 @@ package dev.lockstep.colo.node;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.filter.throttle.Limits;
+import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.colo.ArbiterComparison;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.OptionRules;
@@ -14,7 +16,6 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.volume.HostVolume;
 import dev.lockstep.colo.volume.PrimaryVolume;
 import dev.lockstep.colo.volume.SharedServer;
-import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Exports;
@@ -26,6 +27,7 @@ import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.Closeable;
 import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
@@ -68,11 +70,12 @@ public final class NodeHost implements AutoCloseable {
     }
 
     /// What a replica uses instead of listeners of its own.
-    record Hosting(HostVolume volume, SharedServer peers) {}
+    record Hosting(HostVolume volume, SharedServer peers, ThrottleGroup rebuilds) {}
 
     private final Options options;
     private final SharedServer clients;
     private final SharedServer peers;
+    private final ThrottleGroup rebuilds = new ThrottleGroup(Limits.NONE);
     private final QmpServer monitor = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
     private final Map<String, HostedVolume> volumes = new ConcurrentHashMap<>();
     private volatile Address listenAddress;
@@ -186,7 +189,7 @@ public final class NodeHost implements AutoCloseable {
         }
         attach(replica.name, replica.members());
         HostedVolume entry = entry(replica.name, VolumeIdentity.NONE);
-        return entry.start(replica, new Hosting(entry.volume(), peers));
+        return entry.start(replica, new Hosting(entry.volume(), peers, rebuilds));
     }
 
     /// Stops the replica of a volume, if there is one, and closes its files. A primary hands its role over. The
@@ -286,9 +289,24 @@ public final class NodeHost implements AutoCloseable {
     }
 
     /// Also exports a volume as a vhost-user-blk device, until it is detached.
-    public void serve(String volume, VhostUserSocket socket) throws IOException {
-        HostVolume served = require(volume).volume();
-        socket.serve(served.volume(), served.clients(), () -> false);
+    public void serveVhostUser(String volume, Path socket) throws IOException {
+        require(volume).volume().serveVhostUser(volume, socket);
+    }
+
+    /// Limits the requests of this host's clients of a volume, all together. An unknown volume is ignored.
+    public void limit(String volume, Limits limits) {
+        find(volume).ifPresent(entry -> entry.volume().volume().limit(limits));
+    }
+
+    /// Limits the copies from this host to members that have no usable data, all together. One thread at a time calls
+    /// this.
+    ///
+    /// @param bytesPerSecond 0 for no limit
+    public void limitRebuilds(long bytesPerSecond) {
+        Limits next = Limits.ofTotals(0, bytesPerSecond);
+        if (!next.equals(rebuilds.limits())) {
+            rebuilds.limit(next);
+        }
     }
 
     /// Runs a command of a volume's monitor.

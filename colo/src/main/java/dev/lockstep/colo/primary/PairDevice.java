@@ -186,6 +186,11 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
+    /// Whether writes wait, as they do while too few members are in sync.
+    boolean holdsWrites() {
+        return ackPolicy.policy().needed().holds();
+    }
+
     /// Locks and marks the range of a write. Returns null if that might block, or if the policy has changed.
     private @Nullable Holds tryBegin(Policy now, long offset, int length) {
         RangeLock.Hold first = unacknowledged.tryExclusive(offset, length);

@@ -4,6 +4,7 @@ import static dev.lockstep.colo.primary.PeerSessions.reason;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.GuestGate;
 import dev.lockstep.colo.PairNodes;
@@ -47,11 +48,13 @@ public final class PrimaryExecutor implements AutoCloseable {
     /// @param clearInterval a region of the write-intent bitmap is cleared after about one to two such intervals
     ///     without a write. The next write to it then costs a sync. Members sweep twice in an interval
     /// @param resyncRate supplies the limit of all resyncs together in bytes per second; 0 for none
+    /// @param rebuildLimit a further limit for copying the whole disk to a member; null for none
     /// @param verifyEvery the pause between background verifications; null for none
     public record Settings(
             Duration ioTimeout,
             Duration clearInterval,
             LongSupplier resyncRate,
+            @Nullable ThrottleGroup rebuildLimit,
             @Nullable Duration verifyEvery) {}
 
     private final PairNodes nodes;
@@ -191,8 +194,8 @@ public final class PrimaryExecutor implements AutoCloseable {
             case Action.OpenGuest() -> openGuest();
             case Action.FailRemote(Optional<Nonce> session, String reason) -> sessions.end(session, reason);
             case Action.InvalidatePeer() -> tracking().invalidate();
-            case Action.StartCopy(Nonce session, Optional<BitSet> peerRegions) ->
-                sessions.startResync(session, peerRegions);
+            case Action.StartCopy(Nonce session, Optional<BitSet> peerRegions, boolean incomplete) ->
+                sessions.startResync(session, peerRegions, incomplete);
             default -> {
                 return false;
             }

@@ -10,6 +10,7 @@ import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Status;
 import java.nio.ByteBuffer;
@@ -17,6 +18,7 @@ import java.time.Duration;
 import java.util.BitSet;
 import java.util.Optional;
 import java.util.concurrent.atomic.LongAdder;
+import org.jspecify.annotations.Nullable;
 
 /// Copies the out-of-sync ranges to one peer while the guest runs. In a full resync they are the whole disk.
 ///
@@ -64,6 +66,9 @@ final class ResyncTask {
 
     /// The number of bytes to copy; negative until the resync has begun.
     private volatile long totalBytes = -1;
+
+    /// A limit that it shares with the resyncs of other volumes; null for none.
+    private volatile ThrottleGroup.@Nullable Member sharedLimit;
 
     /// The offset up to which the progress is saved.
     private long savedBytes;
@@ -132,6 +137,11 @@ final class ResyncTask {
         throttle.limitRate(bytesPerSecond);
     }
 
+    /// Shares a limit with other resyncs, except while the guest's writes wait for this one. Precedes [#run].
+    void joinLimit(ThrottleGroup group) {
+        sharedLimit = group.join();
+    }
+
     /// Cancels the resync. [#run] waits for the requests in flight.
     void cancel(String reason) {
         stop(new BlockException(Kind.GONE, reason));
@@ -140,6 +150,7 @@ final class ResyncTask {
     private void stop(BlockException cause) {
         copy.cancel(cause);
         throttle.abort(cause);
+        Optional.ofNullable(sharedLimit).ifPresent(it -> it.release(1));
     }
 
     /// Returns the progress.
@@ -213,6 +224,10 @@ final class ResyncTask {
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
             int length = target.remaining();
+            ThrottleGroup.Member shared = sharedLimit;
+            if (shared != null && !pair.holdsWrites()) {
+                shared.await(false, length);
+            }
             long began = throttle.enter(length);
             try {
                 copy(offset, target);

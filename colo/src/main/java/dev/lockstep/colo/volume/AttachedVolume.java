@@ -88,7 +88,7 @@ public final class AttachedVolume implements AutoCloseable {
 
     /// Also exports a disk as a vhost-user-blk device.
     public void serve(VhostUserSocket socket) throws IOException {
-        socket.serve(volume.volume(), volume.clients(), () -> false);
+        socket.serve(volume);
     }
 
     /// Returns the URI of each disk, with the port that was chosen.

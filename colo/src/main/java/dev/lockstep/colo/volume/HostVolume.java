@@ -1,12 +1,19 @@
 package dev.lockstep.colo.volume;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.control.command.Command;
+import dev.lockstep.export.vhost.DeviceOptions;
+import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
@@ -37,7 +44,13 @@ public final class HostVolume {
 
         /// Whether the primary is asked to switch over when this host acquires the volume.
         boolean takesPrimaryRole();
+
+        /// Whether this host's disks keep their unflushed writes when the process is killed.
+        boolean survivesKill();
     }
+
+    /// How long a front end waits for the first route. QEMU's main loop is blocked meanwhile.
+    private static final Duration FRONT_END_TIMEOUT = Duration.ofSeconds(2);
 
     private final String name;
     private final ClientServer clients;
@@ -102,6 +115,11 @@ public final class HostVolume {
         public boolean takesPrimaryRole() {
             return false;
         }
+
+        @Override
+        public boolean survivesKill() {
+            return false;
+        }
     }
 
     public VolumeIdentity identity() {
@@ -131,6 +149,25 @@ public final class HostVolume {
     /// Sets the node on this host, which from now on enables the forwarder or routes the volume to its own disks.
     public void setReplica(Replica node) {
         replica = node;
+    }
+
+    /// Exports a disk as a vhost-user-blk device until [#close]. Its name is the device's serial number. The disk need
+    /// not be known yet: a front end that arrives too early waits briefly, and is then disconnected.
+    public void serveVhostUser(String disk, Path socket) throws IOException {
+        clients.add(VhostUserServer.listen(
+                socket, () -> openSession(disk), new DeviceOptions(disk, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
+    }
+
+    private VolumeSession openSession(String disk) throws BlockException {
+        if (clients.list().isEmpty()) {
+            forwarder.pollSoon();
+            try {
+                boolean _ = volume.awaitRoute(FRONT_END_TIMEOUT);
+            } catch (InterruptedException _) {
+                Thread.currentThread().interrupt();
+            }
+        }
+        return new VolumeSession(volume, clients, disk, () -> replica.survivesKill());
     }
 
     /// Forwards all requests from now on.

@@ -1,14 +1,9 @@
 package dev.lockstep.colo.volume;
 
-import static dev.lockstep.block.Units.SECTOR_BYTES;
-
-import dev.lockstep.export.vhost.DeviceOptions;
-import dev.lockstep.export.vhost.VhostUserServer;
 import dev.lockstep.nbd.Export;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.List;
-import java.util.function.BooleanSupplier;
 
 /// Where one disk of a volume is exported as a vhost-user-blk device.
 ///
@@ -23,20 +18,15 @@ public record VhostUserSocket(String disk, Path path) {
                 named ? text.substring(0, equals) : "", Path.of(named ? text.substring(equals + 1) : text));
     }
 
-    /// Listens until the client server is closed. The disk's name is the device's serial number.
-    ///
-    /// @param survivesKill whether this host's disks keep their unflushed writes when the process is killed
-    public void serve(Volume volume, ClientServer server, BooleanSupplier survivesKill) throws IOException {
-        List<String> names = server.list().stream().map(Export::name).toList();
+    /// Listens until the volume is closed. The disk's name is the device's serial number.
+    public void serve(HostVolume volume) throws IOException {
+        List<String> names = volume.clients().list().stream().map(Export::name).toList();
         String name = disk.isEmpty() && names.size() == 1 ? names.getFirst() : disk;
         if (!names.contains(name)) {
             throw new IOException(
                     "cannot export a disk on %s: write --vhost-user-blk DISK=PATH, where DISK is one of: %s"
                             .formatted(path, String.join(", ", names)));
         }
-        server.add(VhostUserServer.listen(
-                path,
-                () -> new VolumeSession(volume, server, name, survivesKill),
-                new DeviceOptions(name, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
+        volume.serveVhostUser(name, path);
     }
 }

@@ -4,6 +4,8 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.filter.throttle.Limits;
+import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Ownership;
@@ -70,6 +72,8 @@ public final class Volume implements AutoCloseable {
     private final Runnable exportsChanged;
     private final Signal routeChanged = new Signal();
     private final AtomicInteger waiting = new AtomicInteger();
+    private final ThrottleGroup limits = new ThrottleGroup(Limits.NONE);
+    private final ThrottleGroup.Member throttle = limits.join();
     private final Set<VolumeClient> clients = ConcurrentHashMap.newKeySet();
     private final Map<String, SharedDisk> sharedDisks = new ConcurrentHashMap<>();
 
@@ -140,6 +144,18 @@ public final class Volume implements AutoCloseable {
     /// Whether acknowledged writes were lost since the volume has been supervised.
     public boolean hasLostWrites() {
         return lostWrites && supervised;
+    }
+
+    /// Limits the reads and writes of this host's clients. One thread at a time calls this.
+    public void limit(Limits next) {
+        if (!next.equals(limits.limits())) {
+            limits.limit(next);
+        }
+    }
+
+    /// Returns the queue that requests pass before their time-out begins. All connections share it.
+    ThrottleGroup.Member throttle() {
+        return throttle;
     }
 
     /// Waits until requests have a route, and returns whether they do.
@@ -458,6 +474,7 @@ public final class Volume implements AutoCloseable {
     @Override
     public void close() {
         closed = true;
+        throttle.release(1);
         routeChanged.signal();
     }
 }

@@ -153,6 +153,7 @@ final class VolumeClient implements BlockDevice {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
+        volume.throttle().await(false, target.remaining());
         volume.execute(this, false, (device, _) -> {
             device.read(offset, target.duplicate());
             return true;
@@ -169,7 +170,14 @@ final class VolumeClient implements BlockDevice {
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
         Volume.Binding local = inlineBinding();
-        return local != null && local.route().reader(disk).readNow(offset, target);
+        int length = target.remaining();
+        if (local == null
+                || !volume.throttle().admitsNow(false)
+                || !local.route().reader(disk).readNow(offset, target)) {
+            return false;
+        }
+        volume.throttle().charge(false, length);
+        return true;
     }
 
     @Override
@@ -204,7 +212,7 @@ final class VolumeClient implements BlockDevice {
         Volume.Binding local = inlineBinding();
         ClientGroup member = group.get();
         BlockDevice device = local == null || member == null ? null : member.openWriter(local.route(), disk);
-        if (local == null || device == null) {
+        if (local == null || device == null || !volume.throttle().admitsNow(true)) {
             return false;
         }
         try (RangeLock.Hold hold = writeOrder.tryExclusive(offset, source.remaining())) {
@@ -216,6 +224,7 @@ final class VolumeClient implements BlockDevice {
             if (!unflushed.complete(write, unflushed.begin(write), local.number())) {
                 return false;
             }
+            volume.throttle().charge(true, source.remaining());
             source.position(source.limit());
             return true;
         }
@@ -240,6 +249,8 @@ final class VolumeClient implements BlockDevice {
     /// Holds the range until the write has completed, on however many routes, so that no later write overtakes it.
     private void change(Write write, Sender sender) throws BlockException {
         try (var _ = writeOrder.exclusive(write.offset(), write.length())) {
+            // Zeroes and discards transfer no data. A guest trims gigabytes in one request.
+            volume.throttle().await(true, write.data() == null ? 0 : write.length());
             volume.execute(this, true, (device, route) -> {
                 int[] checksums = unflushed.begin(write);
                 sender.send(device);

@@ -121,7 +121,8 @@ final class VolumeSession implements DiskSession {
                 case NONE -> false;
                 // The volume has read back the unflushed writes of a connection that is still open.
                 case UNFLUSHED -> unflushed && !earlier.connection.equals(mark.connection) && !onlyRestarted(earlier);
-                case ANY -> true;
+                // Such a loss ends the connection. One that is still open has been idle for too many generations.
+                case ANY -> !earlier.connection.equals(mark.connection);
             };
         }
 
@@ -174,7 +175,8 @@ final class VolumeSession implements DiskSession {
             try {
                 renew(current);
             } catch (BlockException e) {
-                if (current.isCurrent() && !hasLostWrites(current)) {
+                // The loss of a supervised volume fails a new connection too.
+                if (volume.hasLostWrites() || (current.isCurrent() && !hasLostWrites(current))) {
                     throw e;
                 }
                 current.ended = true;

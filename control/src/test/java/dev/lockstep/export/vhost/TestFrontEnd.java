@@ -149,11 +149,13 @@ public final class TestFrontEnd implements AutoCloseable {
     /// Returns the size of the disk in bytes.
     public long capacity() throws IOException {
         return capacity(0);
-}
+    }
 
-/// Returns the size of the disk, from a request for the configuration at an offset.
-long capacity(int offset) throws IOException {
-return 512 * get(24, Message.allocate(12 + 60).putInt(0, offset).putInt(4, 60)).getLong(12);
+    /// Returns the size of the disk, from a request for the configuration at an offset.
+    long capacity(int offset) throws IOException {
+        return 512
+                * get(24, Message.allocate(12 + 60).putInt(0, offset).putInt(4, 60))
+                        .getLong(12);
     }
 
     /// Waits for the announcement that the configuration has changed.

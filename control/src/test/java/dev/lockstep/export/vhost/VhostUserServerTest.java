@@ -103,7 +103,7 @@ final class VhostUserServerTest extends VhostFixture {
     void zeroes_discards_and_the_serial_number_are_served() throws IOException {
         Ring ring = connect();
         assertEquals(DISK_BYTES, guest.capacity());
-assertEquals(DISK_BYTES, guest.capacity(0x100), "as cloud-hypervisor asks");
+        assertEquals(DISK_BYTES, guest.capacity(0x100), "as cloud-hypervisor asks");
         assertEquals(OK, guest.write(0, 7));
         assertEquals(OK, guest.write(4096, 7));
         assertEquals(OK, ring.run(range(WRITE_ZEROES, 0, 8, 1)));
@@ -267,9 +267,9 @@ assertEquals(DISK_BYTES, guest.capacity(0x100), "as cloud-hypervisor asks");
         }
         assertEquals(flushed ? 1 : -1, guest.read(0));
 
-// A queue that still runs would store the flag again after the reset.
-guest.migrate();
-guest.reset();
+        // A queue that still runs would store the flag again after the reset.
+        guest.migrate();
+        guest.reset();
         guest.connect(socket);
         assertEquals(1, guest.read(0));
     }

@@ -10,6 +10,14 @@ public record Limits(Split requests, Split bytes, long requestBytes) {
     /// No limits.
     public static final Limits NONE = new Limits(Split.UNLIMITED, Split.UNLIMITED, 0);
 
+    /// Returns limits for reads and writes together, without bursts. 0 stands for no limit.
+    public static Limits ofTotals(long iops, long bytesPerSecond) {
+        return new Limits(
+                new Split(new Rate(iops, 0, 1), Rate.UNLIMITED, Rate.UNLIMITED),
+                new Split(new Rate(bytesPerSecond, 0, 1), Rate.UNLIMITED, Rate.UNLIMITED),
+                0);
+    }
+
     /// A total limit, or separate limits for reads and writes.
     ///
     /// @param total the limit for reads and writes together

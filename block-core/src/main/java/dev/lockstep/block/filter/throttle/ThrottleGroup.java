@@ -73,12 +73,14 @@ public final class ThrottleGroup {
     }
 
     /// Adds a member for one device.
-    Member join() {
+    public Member join() {
         return new Member();
     }
 
-    /// One device of the group.
-    final class Member {
+    /// One device of the group. Its requests of each direction are admitted in order.
+    ///
+    /// @hidden
+    public final class Member {
         /// Each held by the member's first request of a direction.
         private final ReentrantLock firstRead = new ReentrantLock(true);
 
@@ -87,8 +89,10 @@ public final class ThrottleGroup {
         /// The number of drained sections, during which requests are not delayed. Changed under the group's lock.
         private final AtomicInteger drains = new AtomicInteger();
 
+        private Member() {}
+
         /// Adjusts the number of drained sections and wakes waiting requests.
-        void release(int more) {
+        public void release(int more) {
             lock.lock();
             try {
                 int _ = drains.addAndGet(more);
@@ -98,8 +102,33 @@ public final class ThrottleGroup {
             }
         }
 
+        /// Whether a request would be admitted without waiting. The caller then runs it, and calls [#charge].
+        public boolean admitsNow(boolean write) {
+            if (!isLimited(write)) {
+                return true;
+            }
+            lock.lock();
+            try {
+                return reading.isEmpty() && writing.isEmpty() && waitNanos(write) <= 0;
+            } finally {
+                lock.unlock();
+            }
+        }
+
+        /// Charges a request that has not waited.
+        public void charge(boolean write, long length) {
+            if (isLimited(write)) {
+                lock.lock();
+                try {
+                    add(write, length);
+                } finally {
+                    lock.unlock();
+                }
+            }
+        }
+
         /// Waits until a request is admitted, and charges it.
-        void await(boolean write, long length) {
+        public void await(boolean write, long length) {
             if (!isLimited(write) || drains.get() > 0) {
                 return;
             }
@@ -133,15 +162,19 @@ public final class ThrottleGroup {
             }
             queue.remove(member);
             changed.signalAll();
-            double counted = limits.requestBytes() == 0 ? 1 : Math.max(1, (double) length / limits.requestBytes());
-            requests.of(write).forEach(bucket -> bucket.add(counted));
-            bytes.of(write).forEach(bucket -> bucket.add((double) length));
+            add(write, length);
         } finally {
             lock.unlock();
         }
         if (interrupted) {
             Thread.currentThread().interrupt();
         }
+    }
+
+    private void add(boolean write, long length) {
+        double counted = limits.requestBytes() == 0 ? 1 : Math.max(1, (double) length / limits.requestBytes());
+        requests.of(write).forEach(bucket -> bucket.add(counted));
+        bytes.of(write).forEach(bucket -> bucket.add((double) length));
     }
 
     private long waitNanos(boolean write) {

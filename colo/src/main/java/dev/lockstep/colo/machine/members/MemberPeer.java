@@ -50,6 +50,9 @@ public final class MemberPeer extends PeerState {
     /// The regions that the member's bitmap marked when the session began; empty if it has no bitmap.
     Optional<BitSet> regions = Optional.empty();
 
+    /// Whether its disk had no complete copy of the volume when it joined.
+    boolean incomplete;
+
     /// Whether the member has every acknowledged write, and no further one is acknowledged without it.
     public boolean required;
 

@@ -136,6 +136,7 @@ final class MemberSession {
         member.join = Optional.of(join);
         member.tracksOwner = true;
         member.storesStamps = Stamps.areStoredBy(known);
+        member.incomplete = !sameVolume || !Recency.hasCopy(known);
         member.heartbeatTimeoutNanos = details.heartbeatTimeoutNanos();
         member.confirmedNanos = t.nanos;
         member.await(Stage.JOINING, t.send(member.name, join));
@@ -189,7 +190,7 @@ final class MemberSession {
             equal(t, member);
         } else {
             member.await(Stage.COPYING, 0);
-            t.act(new Action.StartCopy(join.session(), member.regions));
+            t.act(new Action.StartCopy(join.session(), member.regions, member.incomplete));
         }
         member.regions = Optional.empty();
     }
