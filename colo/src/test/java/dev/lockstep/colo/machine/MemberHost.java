@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import org.jspecify.annotations.Nullable;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.BitSet;
@@ -18,6 +19,8 @@ final class MemberHost extends Host {
 
     // Persistent state.
     Optional<Enrolment> enrolment = Optional.empty();
+
+    final SimulatedJournal journal = new SimulatedJournal(this);
 
     /// The size of the disk, which does not change the number of simulated blocks.
     long size;
@@ -43,6 +46,8 @@ final class MemberHost extends Host {
     // Volatile state of the process.
     final List<SimulatedSession> sessions = new ArrayList<>();
     final List<MemberWorkload.Request> requests = new ArrayList<>();
+
+    SimulatedReverts.@Nullable Run revert;
 
     /// The calls for which the link compares the sizes of the disks, each with its receiver.
     final Map<Long, MemberHost> sizeChecks = new HashMap<>();
@@ -96,19 +101,27 @@ final class MemberHost extends Host {
 
     /// Whether the machine passes the requests of clients to the data path.
     boolean admitsRequests() {
-        return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED && !truncated;
+        return isOpen() && !world.mutation.isReverting(up());
+    }
+
+    private boolean isOpen() { return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED && !truncated;
     }
 
     /// Whether a write can reach the disks now. One that has passed the hold may take any time to get there.
-    boolean admitsWrites() {
-        if (admitsRequests() && !world.mutation.rule(up()).holds()) {
+    boolean reachesDisks() { if (isOpen() && !world.mutation.rule(up()).holds()) {
             unheldTerm = term;
         }
-        return admitsRequests() && unheldTerm == term;
-    }
+        return isOpen() && unheldTerm == term; }
+
+    boolean admitsWrites() { return reachesDisks() && admitsRequests(); }
 
     /// Writes a block for a client or a resync.
     void write(int block, int value) {
+        journal.save(block);
+        writePastJournal(block, value);
+    }
+
+    void writePastJournal(int block, int value) {
         put(block, value);
         badSectors.clear(block);
         modifiedMillis = world.nanos() / World.MILLI;
@@ -118,7 +131,7 @@ final class MemberHost extends Host {
     void truncate() {
         world.trace(() -> "the image of %s is truncated".formatted(name));
         for (int block = world.random.nextInt(BLOCKS); block < BLOCKS; block++) {
-            write(block, 0);
+            writePastJournal(block, 0);
             synced[block] = 0;
         }
         truncated = true;
@@ -159,15 +172,14 @@ final class MemberHost extends Host {
 
     /// Ends the data path with its sessions and requests.
     void closePath() {
-        guestOpen = false;
-        List.copyOf(sessions).forEach(SimulatedSession::close);
+        guestOpen = false; world.reverts.cancel(this); List.copyOf(sessions).forEach(SimulatedSession::close);
         requests.clear();
         Arrays.fill(idleSweeps, 0);
     }
 
     @Override
     void crash(boolean power, long survivingBlocks) {
-        super.crash(power, survivingBlocks);
+        super.crash(power, survivingBlocks); journal.crash(); revert = null;
         sizeChecks.clear();
         closePath();
     }
@@ -206,8 +218,7 @@ final class MemberHost extends Host {
         long stamp = storedStamp;
         long modified = modifiedMillis;
         long recorded = storedMillis;
-        boolean damaged = diskReplaced || truncated;
-        return () -> {
+        boolean damaged = diskReplaced || truncated; Runnable restoreJournal = journal.backUp(); return () -> { restoreJournal.run();
             world.trace(() -> name + " is restored from a snapshot");
             Arrays.fill(unwritten, false);
             storedOwner = owner;
@@ -232,6 +243,13 @@ final class MemberHost extends Host {
                 && !truncated
                 && stored.filter(it -> it.standing() != Standing.INCONSISTENT && it.standing() != Standing.STALE)
                         .isPresent();
+    }
+
+    /// Clears the journal of an image that has lost data.
+    void voidJournal() {
+        if (world.mutation.voidsJournals()) {
+            journal.entries.clear();
+        }
     }
 
     /// Whether a stop waits for the primary.

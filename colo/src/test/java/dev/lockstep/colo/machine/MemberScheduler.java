@@ -54,6 +54,8 @@ final class MemberScheduler {
     /// How many blocks the clients write to. The others lose their marks.
     private final int hotBlocks;
 
+ private final boolean takesSnapshots;
+
     MemberScheduler(MemberWorld world) {
         this.world = world;
         faults = new FaultInjector(world);
@@ -67,7 +69,7 @@ final class MemberScheduler {
             }
         }
         intensity = world.any(List.of(10, 20, 40));
-        hotBlocks = 1 + world.random.nextInt(Host.BLOCKS);
+        hotBlocks = 1 + world.random.nextInt(Host.BLOCKS); takesSnapshots = world.chance(40);
     }
 
     /// Runs a volume that is in sync through random moves, and then until it is in sync again.
@@ -115,7 +117,7 @@ final class MemberScheduler {
             acquire();
         } else if (roll < 948 && !isConverted()) {
             world.command(anyPrimary(), new Order.AddMember(world.hosts.getLast().member));
-        } else if (roll >= 1000 - intensity) {
+        } else if (roll >= 948 && roll < 960 && takesSnapshots) { useSnapshots(); } else if (roll >= 1000 - intensity) {
             disturb(world.chance(40) ? anyPrimary() : host);
         }
     }
@@ -197,6 +199,18 @@ final class MemberScheduler {
                     disturbMembers(disturbance, host);
                 }
             }
+        }
+    }
+
+    private void useSnapshots() {
+        List<Nonce> ready = world.snapshots.ready;
+        MemberHost primary = anyPrimary();
+        if (ready.isEmpty() || world.chance(55)) {
+            world.snapshots.take(primary);
+        } else if (world.chance(30)) {
+            world.snapshots.delete(world.any(ready));
+        } else if (primary.isUp() && primary.up().hasMembers()) {
+            world.command(primary, new Order.Revert(Optional.of(world.any(ready))));
         }
     }
 

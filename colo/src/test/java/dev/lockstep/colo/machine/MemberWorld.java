@@ -24,6 +24,9 @@ final class MemberWorld extends World<MemberHost> {
     /// How long the volume may take to recover when the faults have ended.
     private static final long RECOVERY_MILLIS = 40_000;
 
+    /// How long the journals may then take to converge. An abandoned attempt expires, and copies pause for up to 16 s.
+    private static final long SNAPSHOT_MILLIS = 100_000;
+
     /// How long an operator waits for the members to decide by themselves.
     private static final long ADVICE_MILLIS = 12_000;
 
@@ -38,7 +41,7 @@ final class MemberWorld extends World<MemberHost> {
     final MemberRuntime runtime = new MemberRuntime(this);
     final MemberWorkload workload = new MemberWorkload(this);
     final MemberInvariants invariants = new MemberInvariants(this);
-    final Set<MemberProbe> reached = EnumSet.noneOf(MemberProbe.class);
+    final SimulatedSnapshots snapshots = new SimulatedSnapshots(this); final SimulatedReverts reverts = new SimulatedReverts(this); final Set<MemberProbe> reached = EnumSet.noneOf(MemberProbe.class);
 
     /// The heartbeat time-out of the processes that start from now on.
     long heartbeatTimeoutNanos = Timing.HEARTBEAT_TIMEOUT_NANOS;
@@ -148,8 +151,7 @@ final class MemberWorld extends World<MemberHost> {
         }
         if (nanos() - host.polledNanos >= POLL_NANOS || chance(5)) {
             host.polledNanos = nanos();
-            arbiter.read(host);
-        }
+            arbiter.read(host); snapshots.poll(host); }
         if (host.is(Role.PRIMARY)
                 && host.up().hasMembers()
                 && chance(20)
@@ -270,8 +272,7 @@ final class MemberWorld extends World<MemberHost> {
     private boolean canServeWithout(MemberHost lost) {
         return !arbiter.hasLostData
                 && !invariants.restored
-                && arbiter.stored()
-                        .filter(record -> members().stream()
+                && arbiter.stored().filter(record -> !reverts.isStuck(record, members().stream().filter(it -> !it.equals(lost)).toList())).filter(record -> members().stream()
                                         .filter(it -> !it.equals(lost))
                                         .count()
                                 >= record.minimum())
@@ -291,8 +292,7 @@ final class MemberWorld extends World<MemberHost> {
             hosts.forEach(workload::flush);
             tick();
         }
-        clearMarks();
-        MemberHost primary = primary().orElseThrow();
+        runUntil(snapshots::isSettled, SNAPSHOT_MILLIS, SimulatedSnapshots.CONVERGES); clearMarks(); MemberHost primary = primary().orElseThrow();
         for (MemberHost member : members()) {
             require(Arrays.equals(primary.contents(), member.contents()), "the drives of all members are equal");
             require(member.size >= primary.size, "every member has been grown");
@@ -320,7 +320,9 @@ final class MemberWorld extends World<MemberHost> {
                     .max(Comparator.comparingLong(Membership::version))
                     .ifPresent(this::forceIfEveryCopyIsLost);
         }
-        return isInSync() && hosts.stream().allMatch(host -> host.pending.isEmpty() && !host.isStopping());
+        primary().filter(it -> it.orders.isEmpty() && it.up().membership().filter(record -> reverts.isStuck(record, members())).isPresent())
+   .ifPresent(it -> command(it, new Order.Revert(Optional.empty())));
+ return isInSync() && !primary().orElseThrow().up().isReverting() && hosts.stream().allMatch(host -> host.pending.isEmpty() && !host.isStopping());
     }
 
     /// Does what the status advises when the members cannot decide by themselves after a restore.

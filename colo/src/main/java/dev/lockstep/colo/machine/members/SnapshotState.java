@@ -14,7 +14,7 @@ import java.util.Set;
 /// @hidden
 public final class SnapshotState implements Cloneable {
     /// The boundaries of the local journal, oldest first.
-    List<Boundary> history = List.of();
+    public List<Boundary> history = List.of();
 
     /// The snapshots that the catalog lists as complete.
     Set<Nonce> wanted = Set.of();
