@@ -10,6 +10,7 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.OnPeerLoss;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
@@ -18,10 +19,19 @@ import org.jspecify.annotations.Nullable;
 final class MemberRules {
     private MemberRules() {}
 
+    /// Returns the members that a node starts with. A pair's peer is named after its address, in case the pair gains
+    /// a member.
+    static MemberSettings settings(NodeOptions options, MemberSettings given, int minReplicas) {
+        List<Member> members = options.peer != null && options.role.isEmpty()
+                ? asMember(options.peer, options.listen).stream().toList()
+                : given.members();
+        return new MemberSettings(given.self(), members, minReplicas);
+    }
+
     /// Returns the peer of a pair as a member that is named after its address; empty if that cannot be stored.
     ///
     /// @param own where this node listens
-    static Optional<Member> asMember(Peer peer, @Nullable Address own) {
+    private static Optional<Member> asMember(Peer peer, @Nullable Address own) {
         Address listen = peer.target().address();
         // Two nodes on one host may know each other by the same host, but not by the same port.
         String name = switch (listen) {

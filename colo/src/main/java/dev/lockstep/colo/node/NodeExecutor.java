@@ -116,7 +116,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path = new DataPath(options, journal.disk(), host, watch, this::resyncRate, rebuildLimit);
         resources.add(this);
         Step first = firstStep();
-        if (stateFile.record().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
+        if (first.node().membership().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
             journal.clear();
         }
         fence = PeerProbe.fence(options, this::silentPrimary);

@@ -7,6 +7,7 @@ import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.SyncMode;
 import java.time.Duration;
+import org.jspecify.annotations.Nullable;
 
 /// Checks that the options of a node are valid together. Each method throws [IllegalArgumentException].
 final class NodeOptionRules {
@@ -14,6 +15,13 @@ final class NodeOptionRules {
     private static final Duration HEARTBEAT_TIMEOUT_MIN = Duration.ofMillis(500);
 
     private NodeOptionRules() {}
+
+    static <T> T required(@Nullable T value, String option) {
+        if (value == null) {
+            throw new IllegalArgumentException(option + " is required");
+        }
+        return value;
+    }
 
     static void checkAddresses(NodeOptions options, boolean protectedOrAllowed) {
         OptionRules.checkName(options.name);

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.node;
 
+import static dev.lockstep.colo.node.NodeOptionRules.required;
+
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.block.overlay.BufferStore;
@@ -140,13 +142,6 @@ public final class NodeOptions {
         return settings.members().self().isPresent() ? settings.members().members() : List.of();
     }
 
-    private static <T> T required(@Nullable T value, String option) {
-        if (value == null) {
-            throw new IllegalArgumentException(option + " is required");
-        }
-        return value;
-    }
-
     static void check(boolean valid, String message) {
         if (!valid) {
             throw new IllegalArgumentException(message);
@@ -181,16 +176,7 @@ public final class NodeOptions {
                 checkpoints,
                 arbiter != null,
                 given.supervised,
-                memberSettings(given));
-    }
-
-    /// The peer of a pair is named after its address, in case the pair gains a member.
-    private MemberSettings memberSettings(Builder given) {
-        List<Member> members = given.members.members();
-        if (peer != null && role.isEmpty()) {
-            members = MemberRules.asMember(peer, listen).stream().toList();
-        }
-        return new MemberSettings(given.members.self(), members, given.minReplicas);
+                MemberRules.settings(this, given.members, given.minReplicas));
     }
 
     /// Collects the options of a node.

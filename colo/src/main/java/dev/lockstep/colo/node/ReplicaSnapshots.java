@@ -109,12 +109,19 @@ public final class ReplicaSnapshots {
         }
     }
 
+    /// Whether the primary knows of clients on any host. Another host reports its first client a moment after that has
+    /// connected, and disconnects it if a revert has begun meanwhile.
+    public boolean hasClients() {
+        return actor.node().hasClients();
+    }
+
     /// Reverts the volume on its primary, and returns when it serves again. Newer snapshots are kept.
     ///
     /// Once the membership record holds the intent, the next primary completes the revert after any failure.
     ///
     /// @throws IOException if the volume has clients, or if the revert has not completed on this node
     public void revert(Nonce id) throws IOException, InterruptedException {
+
         boolean _ = actor.await(node -> !node.hasClients() || node.isReverting(), CLIENTS_NANOS);
         order("revert", new Order.Revert(Optional.of(id)));
         long writableNanos = System.nanoTime();

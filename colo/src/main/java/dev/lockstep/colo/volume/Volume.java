@@ -204,6 +204,9 @@ public final class Volume implements AutoCloseable {
     private VolumeClient connect(Export export) {
         VolumeClient client = ((VolumeClient) export.root().device()).forConnection();
         clients.add(client);
+        if (clients.size() == 1) {
+            waitListener.run();
+        }
         return client;
     }
 
@@ -324,7 +327,7 @@ public final class Volume implements AutoCloseable {
         }
     }
 
-    /// Sets what runs, without blocking, when a request begins to wait for a route.
+    /// Sets what runs, without blocking, when a request begins to wait for a route, and when the first client connects.
     void onWait(Runnable action) {
         waitListener = action;
     }

@@ -75,7 +75,8 @@ record FaultInjector(World<?> world) {
             case Action.SweepMarks(long own) -> own;
             case Action.Drain(long own, Optional<Identity> _) -> own;
             case Action.Commit(long own) -> own;
-            case Action.Fence(long own) -> own; case Action.OnJournal it -> it.ticket();
+            case Action.Fence(long own) -> own;
+            case Action.OnJournal it -> it.ticket();
             default -> 0;
         };
         if (ticket != 0) {

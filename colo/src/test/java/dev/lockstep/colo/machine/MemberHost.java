@@ -1,6 +1,5 @@
 package dev.lockstep.colo.machine;
 
-import org.jspecify.annotations.Nullable;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.BitSet;
@@ -8,6 +7,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import org.jspecify.annotations.Nullable;
 
 /// A host of a simulated volume with members.
 final class MemberHost extends Host {
@@ -104,16 +104,21 @@ final class MemberHost extends Host {
         return isOpen() && !world.mutation.isReverting(up());
     }
 
-    private boolean isOpen() { return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED && !truncated;
+    private boolean isOpen() {
+        return runs() && is(Role.PRIMARY) && guestOpen && up().state() != State.FAILED && !truncated;
     }
 
     /// Whether a write can reach the disks now. One that has passed the hold may take any time to get there.
-    boolean reachesDisks() { if (isOpen() && !world.mutation.rule(up()).holds()) {
+    boolean reachesDisks() {
+        if (isOpen() && !world.mutation.rule(up()).holds()) {
             unheldTerm = term;
         }
-        return isOpen() && unheldTerm == term; }
+        return isOpen() && unheldTerm == term;
+    }
 
-    boolean admitsWrites() { return reachesDisks() && admitsRequests(); }
+    boolean admitsWrites() {
+        return reachesDisks() && admitsRequests();
+    }
 
     /// Writes a block for a client or a resync.
     void write(int block, int value) {
@@ -172,14 +177,18 @@ final class MemberHost extends Host {
 
     /// Ends the data path with its sessions and requests.
     void closePath() {
-        guestOpen = false; world.reverts.cancel(this); List.copyOf(sessions).forEach(SimulatedSession::close);
+        guestOpen = false;
+        world.reverts.cancel(this);
+        List.copyOf(sessions).forEach(SimulatedSession::close);
         requests.clear();
         Arrays.fill(idleSweeps, 0);
     }
 
     @Override
     void crash(boolean power, long survivingBlocks) {
-        super.crash(power, survivingBlocks); journal.crash(); revert = null;
+        super.crash(power, survivingBlocks);
+        journal.crash();
+        revert = null;
         sizeChecks.clear();
         closePath();
     }
@@ -218,7 +227,10 @@ final class MemberHost extends Host {
         long stamp = storedStamp;
         long modified = modifiedMillis;
         long recorded = storedMillis;
-        boolean damaged = diskReplaced || truncated; Runnable restoreJournal = journal.backUp(); return () -> { restoreJournal.run();
+        boolean damaged = diskReplaced || truncated;
+        Runnable restoreJournal = journal.backUp();
+        return () -> {
+            restoreJournal.run();
             world.trace(() -> name + " is restored from a snapshot");
             Arrays.fill(unwritten, false);
             storedOwner = owner;

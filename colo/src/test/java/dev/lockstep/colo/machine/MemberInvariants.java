@@ -90,7 +90,8 @@ final class MemberInvariants {
     }
 
     /// Checks the invariants that must hold in every state.
-    void check() { world.snapshots.check();
+    void check() {
+        world.snapshots.check();
         for (MemberHost primary : world.hosts) {
             // A paused process may resume at any time.
             if (primary.is(Role.PRIMARY) && primary.guestOpen && world.mutation.mayRead(primary.up(), world.nanos())) {
@@ -293,7 +294,10 @@ final class MemberInvariants {
     /// Called when an operator receives the reply to a command.
     void answered(MemberHost host, Action.Answer answer) {
         Order order = host.orders.remove(answer.request());
-        if (order instanceof Order.TakeSnapshot phase) { world.snapshots.answered(host, phase, answer.refusal().isEmpty()); } if (order == null || answer.refusal().isPresent()) {
+        if (order instanceof Order.TakeSnapshot phase) {
+            world.snapshots.answered(host, phase, answer.refusal().isEmpty());
+        }
+        if (order == null || answer.refusal().isPresent()) {
             return;
         }
         switch (order) {

@@ -1,11 +1,11 @@
 package dev.lockstep.colo.machine;
 
-import java.util.ArrayList;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.core.NodeState;
 import dev.lockstep.colo.machine.members.MemberPeer;
 import dev.lockstep.colo.machine.members.MemberPeer.Stage;
 import dev.lockstep.colo.machine.members.MemberState;
+import java.util.ArrayList;
 import java.util.BitSet;
 import java.util.Collection;
 import java.util.List;
@@ -138,12 +138,17 @@ enum MemberMutant implements Mutation {
     },
     CLEARS_EVERY_MARK_AT_A_SWEEP(MemberInvariants.EQUAL) {
         @Override
-        public boolean clearsEveryMark() { return true; } },
+        public boolean clearsEveryMark() {
+            return true;
+        }
+    },
     RELEASES_THE_CLIENTS_BEFORE_THE_MEMBERS_HAVE_CUT(SimulatedSnapshots.SAME_CONTENT) {
         @Override
         public Step after(NodeState before, Step step) {
             List<Action> actions = new ArrayList<>(step.actions());
-            if (actions.stream().anyMatch(it -> it instanceof Action.Send(long _, String _, Message.TakeSnapshot request) && request.phase() == SnapshotPhase.CUT)) {
+            if (actions.stream()
+                    .anyMatch(it -> it instanceof Action.Send(long _, String _, Message.TakeSnapshot request)
+                            && request.phase() == SnapshotPhase.CUT)) {
                 actions.add(new Action.OpenGuest());
             }
             return new Step(step.node(), actions);
@@ -151,15 +156,21 @@ enum MemberMutant implements Mutation {
     },
     COMMITS_A_BOUNDARY_WITHOUT_A_FLUSH(SimulatedSnapshots.SAME_CONTENT) {
         @Override
-        public boolean flushesBoundaries() { return false; }
+        public boolean flushesBoundaries() {
+            return false;
+        }
     },
     RESYNCHRONISES_PAST_THE_JOURNAL(SimulatedSnapshots.SAME_CONTENT) {
         @Override
-        public boolean journalsResyncs() { return false; }
+        public boolean journalsResyncs() {
+            return false;
+        }
     },
     KEEPS_THE_JOURNAL_OF_A_REPLACED_IMAGE(SimulatedSnapshots.SAME_CONTENT) {
         @Override
-        public boolean voidsJournals() { return false; }
+        public boolean voidsJournals() {
+            return false;
+        }
     },
     COUNTS_A_MEMBER_WHOSE_COMMIT_HAS_FAILED(SimulatedSnapshots.ENOUGH_COPIES) {
         @Override
@@ -177,9 +188,16 @@ enum MemberMutant implements Mutation {
     DELETES_A_SNAPSHOT_THAT_THE_CATALOG_DOES_NOT_LIST(SimulatedSnapshots.NEEDS_TOMBSTONE) {
         @Override
         public Event before(NodeState node, Event event) {
-            return event instanceof Event.OperatorCommand(long request, Order.Retain order) && node instanceof MemberState member
-                    ? new Event.OperatorCommand(request, new Order.Retain(order.wanted(),
-                            member.snapshots.history.stream().map(Boundary::id).filter(id -> !order.wanted().contains(id)).collect(Collectors.toSet())))
+            return event instanceof Event.OperatorCommand(long request, Order.Retain order)
+                            && node instanceof MemberState member
+                    ? new Event.OperatorCommand(
+                            request,
+                            new Order.Retain(
+                                    order.wanted(),
+                                    member.snapshots.history.stream()
+                                            .map(Boundary::id)
+                                            .filter(id -> !order.wanted().contains(id))
+                                            .collect(Collectors.toSet())))
                     : event;
         }
     },
@@ -193,12 +211,16 @@ enum MemberMutant implements Mutation {
     },
     ENDS_A_REVERT_WITHOUT_A_FLUSH(SimulatedReverts.WHOLE) {
         @Override
-        public boolean flushesReverts() { return false; }
+        public boolean flushesReverts() {
+            return false;
+        }
     },
     SERVES_DURING_A_REVERT_AFTER_THE_LOSS_OF_A_MEMBER(SimulatedReverts.WHOLE) {
         @Override
         public boolean isReverting(NodeState node) {
-            return node.isReverting() && node.membership().orElseThrow().inSync().size() == node.memberList().size();
+            return node.isReverting()
+                    && node.membership().orElseThrow().inSync().size()
+                            == node.memberList().size();
         }
     };
 

@@ -25,7 +25,11 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
             host.lastSynced = Optional.empty();
         }
         host.diskReplaced |= host.truncated && world.mutation.noticesTruncation();
-        host.truncated = false; if (host.diskReplaced || host.stored.isEmpty()) { host.voidJournal(); } StoredState stored = host.storedState(
+        host.truncated = false;
+        if (host.diskReplaced || host.stored.isEmpty()) {
+            host.voidJournal();
+        }
+        StoredState stored = host.storedState(
                 host.stored.map(it -> it.found(false, false)),
                 host.diskReplaced ? DiskIdentity.CHANGED : DiskIdentity.SAME,
                 0,
@@ -39,7 +43,10 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                 false,
                 world.nonce(),
                 world.input());
-        run(host, Host.state(step), step); if (!host.journal.entries.isEmpty()) { host.journal.report(); }
+        run(host, Host.state(step), step);
+        if (!host.journal.entries.isEmpty()) {
+            host.journal.report();
+        }
     }
 
     /// Passes an event to the machine. Like the link, it grows a smaller disk of a member that is about to be joined.
@@ -71,7 +78,11 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                     Action.CopyBack _,
                     Action.TestDisk _,
                     Action.Quiesce _,
-                    Action.AskArbiter _ -> host.pending.add(action); case Action.OnJournal it -> { world.snapshots.starts(host, it); host.pending.add(it); }
+                    Action.AskArbiter _ -> host.pending.add(action);
+            case Action.OnJournal it -> {
+                world.snapshots.starts(host, it);
+                host.pending.add(it);
+            }
             case Action.ReplaceMembership it -> {
                 world.invariants.proposes(host, it.next());
                 host.pending.add(it);
@@ -135,8 +146,13 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
     private void send(MemberHost host, Action.Send send) {
         MemberHost receiver = receiver(host, send.member());
         if (send.request().equals(Message.Query.BEFORE_JOIN)) {
-            host.sizeChecks.put(send.call(), receiver); }
- if (send.request() instanceof Message.TakeSnapshot it && it.phase() == SnapshotPhase.CUT && it.anchorFor().isEmpty()) { world.snapshots.cuts(host, it.id()); }
+            host.sizeChecks.put(send.call(), receiver);
+        }
+        if (send.request() instanceof Message.TakeSnapshot it
+                && it.phase() == SnapshotPhase.CUT
+                && it.anchorFor().isEmpty()) {
+            world.snapshots.cuts(host, it.id());
+        }
         world.network.send(host, receiver, send.call(), send.request());
     }
 
@@ -165,8 +181,15 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
             }
             case Action.TestDisk(long ticket) -> {
                 // A secondary restores the size of its image, unless the machine has yet to store the damage.
-                if (host.truncated && !host.up().damaged) { host.truncated = false; host.voidJournal(); host.journal.report(); }
-                if (host.isUp()) { testDisk(host, ticket); } }
+                if (host.truncated && !host.up().damaged) {
+                    host.truncated = false;
+                    host.voidJournal();
+                    host.journal.report();
+                }
+                if (host.isUp()) {
+                    testDisk(host, ticket);
+                }
+            }
             case Action.SweepMarks(long ticket) -> {
                 host.sweepMarks();
                 step(host, new Event.Done(ticket));
@@ -175,9 +198,9 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
             case Action.Flush(long ticket) -> flushAll(host, ticket);
             case Action.Drain drain when host.guestOpen -> fail(host, drain.ticket(), FailureSource.LOCAL);
             case Action.Drain drain -> flushAll(host, drain.ticket());
- case Action.Quiesce(long ticket) when host.guestOpen -> fail(host, ticket, FailureSource.LOCAL);
- case Action.Quiesce(long ticket) -> step(host, new Event.Done(ticket));
- case Action.OnJournal it -> world.snapshots.finish(host, it);
+            case Action.Quiesce(long ticket) when host.guestOpen -> fail(host, ticket, FailureSource.LOCAL);
+            case Action.Quiesce(long ticket) -> step(host, new Event.Done(ticket));
+            case Action.OnJournal it -> world.snapshots.finish(host, it);
             case Action.FlushMembers(long ticket, Set<Nonce> sessions) -> flush(host, ticket, sessions);
             case Action.Attach attach -> {
                 sessions(host, it -> it.id.equals(attach.session())).forEach(it -> it.attached = true);
@@ -221,9 +244,12 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
                         && switch (action) {
                             case Action.Drain _ -> host.guestOpen || (isDrained(host) && !stalls(host, _ -> true));
                             // The failure of a session reaches the machine before the end of its request does.
- case Action.Quiesce _ -> host.guestOpen || (isDrained(host) && host.sessions.stream().allMatch(it -> it.isOpen() || !it.attached));
- case Action.Revert _ -> isDrained(host);
- case Action.Flush _, Action.CopyBack _ -> !stalls(host, _ -> true);
+                            case Action.Quiesce _ ->
+                                host.guestOpen
+                                        || (isDrained(host)
+                                                && host.sessions.stream().allMatch(it -> it.isOpen() || !it.attached));
+                            case Action.Revert _ -> isDrained(host);
+                            case Action.Flush _, Action.CopyBack _ -> !stalls(host, _ -> true);
                             case Action.FlushMembers it ->
                                 host.requests.stream().noneMatch(MemberWorkload.Request::isInFlight)
                                         && !stalls(host, it.sessions()::contains);
@@ -246,7 +272,8 @@ final class MemberRuntime extends SimulatedRuntime<MemberHost> {
         host.rebaseBitmap(store.lastSynced());
         if (beginStore(host, store)) {
             host.stored = Optional.of(store.record());
-            host.enrolment = store.enrolment(); host.enrolment.flatMap(Enrolment::membership).ifPresent(world.reverts::stored);
+            host.enrolment = store.enrolment();
+            host.enrolment.flatMap(Enrolment::membership).ifPresent(world.reverts::stored);
             world.invariants.stored(host, store.record());
             step(host, new Event.Stored(store.ticket(), store.record()));
         }

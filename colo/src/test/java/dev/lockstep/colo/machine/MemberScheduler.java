@@ -54,7 +54,7 @@ final class MemberScheduler {
     /// How many blocks the clients write to. The others lose their marks.
     private final int hotBlocks;
 
- private final boolean takesSnapshots;
+    private final boolean takesSnapshots;
 
     MemberScheduler(MemberWorld world) {
         this.world = world;
@@ -69,7 +69,8 @@ final class MemberScheduler {
             }
         }
         intensity = world.any(List.of(10, 20, 40));
-        hotBlocks = 1 + world.random.nextInt(Host.BLOCKS); takesSnapshots = world.chance(40);
+        hotBlocks = 1 + world.random.nextInt(Host.BLOCKS);
+        takesSnapshots = world.chance(40);
     }
 
     /// Runs a volume that is in sync through random moves, and then until it is in sync again.
@@ -117,7 +118,9 @@ final class MemberScheduler {
             acquire();
         } else if (roll < 948 && !isConverted()) {
             world.command(anyPrimary(), new Order.AddMember(world.hosts.getLast().member));
-        } else if (roll >= 948 && roll < 960 && takesSnapshots) { useSnapshots(); } else if (roll >= 1000 - intensity) {
+        } else if (roll >= 948 && roll < 960 && takesSnapshots) {
+            useSnapshots();
+        } else if (roll >= 1000 - intensity) {
             disturb(world.chance(40) ? anyPrimary() : host);
         }
     }

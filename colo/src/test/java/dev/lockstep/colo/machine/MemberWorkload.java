@@ -67,7 +67,8 @@ final class MemberWorkload {
                 && world.mutation.mayRead(host.up(), world.nanos())
                 && isReadable(host, block)) {
             world.trace(() -> "%s reads %d from %d".formatted(host.name, host.disk[block], block));
-            world.invariants.read(host); world.reverts.serves(host);
+            world.invariants.read(host);
+            world.reverts.serves(host);
         }
     }
 
@@ -92,8 +93,10 @@ final class MemberWorkload {
                             .forEach(it -> it.failAndReport("a range was repaired"));
                 }
                 host.mark(block);
- if (!host.up().isInSync(source.id)) { host.journal.save(block); }
- host.writePastJournal(block, member.disk[block]);
+                if (!host.up().isInSync(source.id)) {
+                    host.journal.save(block);
+                }
+                host.writePastJournal(block, member.disk[block]);
                 host.synced[block] = host.disk[block];
                 return true;
             }
@@ -105,15 +108,25 @@ final class MemberWorkload {
 
     void write(MemberHost host, int block) {
         if (host.admitsWrites() && !host.isBusy(block) && !isClosed(host)) {
-            int value = world.value(); world.reverts.writes(host, value); var _ = issueWrite(host, block, value); } }
+            int value = world.value();
+            world.reverts.writes(host, value);
+            var _ = issueWrite(host, block, value);
+        }
+    }
 
- Request issueWrite(MemberHost host, int block, int value) {
- host.mark(block); world.invariants.overwrites(value, host.disk[block]); return issue(host, new Request(block, value, world.id())); }
+    Request issueWrite(MemberHost host, int block, int value) {
+        host.mark(block);
+        world.invariants.overwrites(value, host.disk[block]);
+        return issue(host, new Request(block, value, world.id()));
+    }
 
- Request issueFlush(MemberHost host) { return issue(host, new Request(FLUSH, 0, world.id())); }
+    Request issueFlush(MemberHost host) {
+        return issue(host, new Request(FLUSH, 0, world.id()));
+    }
 
     void flush(MemberHost host) {
-        if (host.admitsRequests() && !host.isBusy(FLUSH) && host.up().isLossRecorded()) { var _ = issueFlush(host);
+        if (host.admitsRequests() && !host.isBusy(FLUSH) && host.up().isLossRecorded()) {
+            var _ = issueFlush(host);
         }
     }
 
@@ -126,7 +139,12 @@ final class MemberWorkload {
         world.trace(() -> "%s issues %s".formatted(host.name, describe(request)));
         host.requests.add(request);
         for (SimulatedSession session : host.sessions) {
-            if (session.isOpen()) { send(session, request); } } return request; }
+            if (session.isOpen()) {
+                send(session, request);
+            }
+        }
+        return request;
+    }
 
     private static String describe(Request request) {
         return request.block == FLUSH ? "a flush" : "the write of %d to %d".formatted(request.value, request.block);
@@ -138,7 +156,10 @@ final class MemberWorkload {
     }
 
     /// Takes one random step of a request or a resync of a primary.
-    void advance(MemberHost host) { if (host.revert != null && world.chance(50) && world.reverts.advance(host)) { return; }
+    void advance(MemberHost host) {
+        if (host.revert != null && world.chance(50) && world.reverts.advance(host)) {
+            return;
+        }
         if (host.runs() && !host.requests.isEmpty() && world.chance(70)) {
             advance(host, world.any(host.requests));
         } else if (host.runs() && !host.sessions.isEmpty()) {
@@ -159,7 +180,9 @@ final class MemberWorkload {
         for (Transfer transfer : List.copyOf(transfers)) {
             advanced |= deliver(transfer);
         }
-        for (MemberHost host : world.hosts) { advanced |= world.reverts.advance(host); for (int index = 0; index < host.requests.size() && host.runs(); index++) {
+        for (MemberHost host : world.hosts) {
+            advanced |= world.reverts.advance(host);
+            for (int index = 0; index < host.requests.size() && host.runs(); index++) {
                 advanced |= advance(host, host.requests.get(index));
             }
             for (int index = 0; index < host.sessions.size() && host.runs(); index++) {
@@ -199,7 +222,8 @@ final class MemberWorkload {
         world.trace(() -> "%s acknowledges %s".formatted(host.name, describe(request)));
         host.requests.remove(request);
         host.reportWritten(world);
-        world.invariants.acknowledged(host, request); world.reverts.acknowledged(host, request);
+        world.invariants.acknowledged(host, request);
+        world.reverts.acknowledged(host, request);
         return true;
     }
 
@@ -242,7 +266,10 @@ final class MemberWorkload {
             if (request.isResync()) {
                 world.invariants.resyncs(member, request.block, request.value);
             }
-            if (!request.isResync() || world.mutation.journalsResyncs()) { member.journal.save(request.block); } member.writePastJournal(request.block, request.value);
+            if (!request.isResync() || world.mutation.journalsResyncs()) {
+                member.journal.save(request.block);
+            }
+            member.writePastJournal(request.block, request.value);
         }
         request.remote.replace(session, Outcome.PENDING, Outcome.DONE);
         if (request.isResync()) {

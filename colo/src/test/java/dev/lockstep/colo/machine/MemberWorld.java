@@ -41,7 +41,9 @@ final class MemberWorld extends World<MemberHost> {
     final MemberRuntime runtime = new MemberRuntime(this);
     final MemberWorkload workload = new MemberWorkload(this);
     final MemberInvariants invariants = new MemberInvariants(this);
-    final SimulatedSnapshots snapshots = new SimulatedSnapshots(this); final SimulatedReverts reverts = new SimulatedReverts(this); final Set<MemberProbe> reached = EnumSet.noneOf(MemberProbe.class);
+    final SimulatedSnapshots snapshots = new SimulatedSnapshots(this);
+    final SimulatedReverts reverts = new SimulatedReverts(this);
+    final Set<MemberProbe> reached = EnumSet.noneOf(MemberProbe.class);
 
     /// The heartbeat time-out of the processes that start from now on.
     long heartbeatTimeoutNanos = Timing.HEARTBEAT_TIMEOUT_NANOS;
@@ -151,7 +153,9 @@ final class MemberWorld extends World<MemberHost> {
         }
         if (nanos() - host.polledNanos >= POLL_NANOS || chance(5)) {
             host.polledNanos = nanos();
-            arbiter.read(host); snapshots.poll(host); }
+            arbiter.read(host);
+            snapshots.poll(host);
+        }
         if (host.is(Role.PRIMARY)
                 && host.up().hasMembers()
                 && chance(20)
@@ -235,7 +239,9 @@ final class MemberWorld extends World<MemberHost> {
     /// Whether every member reports that it is in sync, under the record that the arbiter holds.
     boolean isInSync() {
         return primary()
-                        .filter(it -> it.up().isIdle() && it.up().membership().equals(arbiter.stored()))
+                        .filter(it -> it.up().isIdle()
+                                && !it.truncated
+                                && it.up().membership().equals(arbiter.stored()))
                         .isPresent()
                 && members().stream().allMatch(it -> it.isUp() && it.up().state() == State.RUNNING);
     }
@@ -272,7 +278,13 @@ final class MemberWorld extends World<MemberHost> {
     private boolean canServeWithout(MemberHost lost) {
         return !arbiter.hasLostData
                 && !invariants.restored
-                && arbiter.stored().filter(record -> !reverts.isStuck(record, members().stream().filter(it -> !it.equals(lost)).toList())).filter(record -> members().stream()
+                && arbiter.stored()
+                        .filter(record -> !reverts.isStuck(
+                                record,
+                                members().stream()
+                                        .filter(it -> !it.equals(lost))
+                                        .toList()))
+                        .filter(record -> members().stream()
                                         .filter(it -> !it.equals(lost))
                                         .count()
                                 >= record.minimum())
@@ -292,7 +304,9 @@ final class MemberWorld extends World<MemberHost> {
             hosts.forEach(workload::flush);
             tick();
         }
-        runUntil(snapshots::isSettled, SNAPSHOT_MILLIS, SimulatedSnapshots.CONVERGES); clearMarks(); MemberHost primary = primary().orElseThrow();
+        runUntil(snapshots::isSettled, SNAPSHOT_MILLIS, SimulatedSnapshots.CONVERGES);
+        clearMarks();
+        MemberHost primary = primary().orElseThrow();
         for (MemberHost member : members()) {
             require(Arrays.equals(primary.contents(), member.contents()), "the drives of all members are equal");
             require(member.size >= primary.size, "every member has been grown");
@@ -320,9 +334,16 @@ final class MemberWorld extends World<MemberHost> {
                     .max(Comparator.comparingLong(Membership::version))
                     .ifPresent(this::forceIfEveryCopyIsLost);
         }
-        primary().filter(it -> it.orders.isEmpty() && it.up().membership().filter(record -> reverts.isStuck(record, members())).isPresent())
-   .ifPresent(it -> command(it, new Order.Revert(Optional.empty())));
- return isInSync() && !primary().orElseThrow().up().isReverting() && hosts.stream().allMatch(host -> host.pending.isEmpty() && !host.isStopping());
+        primary()
+                .filter(it -> it.orders.isEmpty()
+                        && it.up()
+                                .membership()
+                                .filter(record -> reverts.isStuck(record, members()))
+                                .isPresent())
+                .ifPresent(it -> command(it, new Order.Revert(Optional.empty())));
+        return isInSync()
+                && !primary().orElseThrow().up().isReverting()
+                && hosts.stream().allMatch(host -> host.pending.isEmpty() && !host.isStopping());
     }
 
     /// Does what the status advises when the members cannot decide by themselves after a restore.

@@ -106,19 +106,29 @@ interface Mutation {
     }
 
     /// Whether a member flushes its image before it commits a boundary.
-    default boolean flushesBoundaries() { return true; }
+    default boolean flushesBoundaries() {
+        return true;
+    }
 
     /// Whether a resync saves the blocks that it overwrites in the journal.
-    default boolean journalsResyncs() { return true; }
+    default boolean journalsResyncs() {
+        return true;
+    }
 
     /// Whether a node clears the journal of an image that was replaced or damaged.
-    default boolean voidsJournals() { return true; }
+    default boolean voidsJournals() {
+        return true;
+    }
 
     /// Whether a revert ends with a flush.
-    default boolean flushesReverts() { return true; }
+    default boolean flushesReverts() {
+        return true;
+    }
 
     /// Whether a primary keeps its clients away because of a revert.
-    default boolean isReverting(NodeState node) { return node.isReverting(); }
+    default boolean isReverting(NodeState node) {
+        return node.isReverting();
+    }
 
     /// Whether a stored record survives a crash that follows.
     default boolean syncsStores() {

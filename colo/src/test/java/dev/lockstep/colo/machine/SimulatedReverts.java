@@ -63,7 +63,8 @@ final class SimulatedReverts {
 
     /// Called when a member has stored a membership record.
     void stored(Membership record) {
-        record.revertTo().ifPresent(id -> targets.put(record.snapshots().orElseThrow().revertedAt(), id));
+        record.revertTo()
+                .ifPresent(id -> targets.put(record.snapshots().orElseThrow().revertedAt(), id));
     }
 
     /// Whether an operator or a restore may have taken the volume back to an earlier state.

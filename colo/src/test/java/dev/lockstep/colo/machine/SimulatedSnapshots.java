@@ -112,8 +112,8 @@ final class SimulatedSnapshots {
     /// Called when the state machine starts an action on its journal.
     void starts(MemberHost host, Action.OnJournal action) {
         switch (action) {
-            case Action.TakeSnapshot it when it.phase() == SnapshotPhase.CUT && !it.anchor() && host.is(Role.PRIMARY) ->
-                cuts(host, it.id());
+            case Action.TakeSnapshot it
+            when it.phase() == SnapshotPhase.CUT && !it.anchor() && host.is(Role.PRIMARY) -> cuts(host, it.id());
             case Action.DeleteBoundary it -> {
                 require(!host.journal.holds(it.id()) || tombstones.contains(it.id()), NEEDS_TOMBSTONE);
                 committers(it.id()).remove(host.name);
@@ -145,27 +145,23 @@ final class SimulatedSnapshots {
     }
 
     private boolean runPhase(MemberHost host, Action.TakeSnapshot action) {
-        switch (action.phase()) {
+        return switch (action.phase()) {
             case PREPARE -> {
                 host.journal.prepare(action.id());
-                return host.drive.works();
+                yield host.drive.works();
             }
-            case CUT -> {
-                return host.journal.cut(action.id(), action.anchor());
-            }
-            case FLUSH -> {
-                return !world.mutation.flushesBoundaries() || host.drive.flush();
-            }
+            case CUT -> host.journal.cut(action.id(), action.anchor());
+            case FLUSH -> !world.mutation.flushesBoundaries() || host.drive.flush();
             case COMMIT -> {
                 Optional<Entry> entry = host.journal.find(action.id()).filter(_ -> host.drive.works());
                 entry.ifPresent(it -> {
                     it.durable = true;
                     committers(it.id).add(host.name);
                 });
-                return entry.isPresent();
+                yield entry.isPresent();
             }
-            default -> throw new Violation("not a phase of the journal: " + action);
-        }
+            case HOLD, ABORT -> throw new Violation("not a phase of the journal: " + action);
+        };
     }
 
     private boolean copy(MemberHost host, Action.CopySnapshots action) {
@@ -174,11 +170,14 @@ final class SimulatedSnapshots {
             return false;
         }
         boolean any = false;
-        for (Nonce id : action.ids().stream().sorted(Comparator.comparingLong(Nonce::low)).toList()) {
+        for (Nonce id : action.ids().stream()
+                .sorted(Comparator.comparingLong(Nonce::low))
+                .toList()) {
             any |= host.journal.fetch(holder.journal, action.anchor(), id);
         }
         if (any) {
-            world.reach(host.is(Role.PRIMARY) ? MemberProbe.SNAPSHOT_COPIED_TO_THE_PRIMARY : MemberProbe.SNAPSHOT_COPIED);
+            world.reach(
+                    host.is(Role.PRIMARY) ? MemberProbe.SNAPSHOT_COPIED_TO_THE_PRIMARY : MemberProbe.SNAPSHOT_COPIED);
         }
         return any;
     }

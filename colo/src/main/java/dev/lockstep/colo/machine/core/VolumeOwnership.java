@@ -58,6 +58,10 @@ public final class VolumeOwnership {
         event.failure()
                 .ifPresent(reason ->
                         t.secondaryFailed(peer, "the secondary did not record the volume's owner: " + reason));
+        if (event.failure().isPresent() && peer.session.isPresent()) {
+            // A pair's primary that is leaving keeps its session.
+            rejectWaiting(t, "this node does not serve the volume");
+        }
         return true;
     }
 

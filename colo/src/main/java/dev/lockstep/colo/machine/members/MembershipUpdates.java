@@ -37,25 +37,29 @@ final class MembershipUpdates {
         }
         if (event instanceof Event.MembershipReplaced(long _, Optional<Membership> stored)) {
             observe(t, stored);
-            stored.ifPresent(it -> yieldToRival(t, it));
+            yieldToRival(t, stored);
         }
         t.node.recording.proposal.ifPresent(proposal -> failed(t, proposal, event.failure()));
         return true;
     }
 
-    /// Steps down if a restored arbiter names another running primary, whose record this one cannot replace. The
-    /// members
-    /// then compare their records and elect one.
-    private static void yieldToRival(MemberTransition t, Membership stored) {
-        MemberPeer rival = t.node.members.get(stored.primary());
-        if (t.node.role == Role.PRIMARY
-                && rival != null
-                && rival.error
-                        .filter(it -> it.startsWith(Refusal.PRIMARY_PREFIX))
-                        .isPresent()
-                && !InSyncSet.grantsLease(t.node, t.nanos)) {
-            Demotion.depose(t, "etcd was restored, and names " + rival.name + " as the primary");
+    /// Steps down for another running primary that a restored arbiter names, or for any if the arbiter has no record.
+    /// Neither could write its record again. The members then compare their records and elect one.
+    private static void yieldToRival(MemberTransition t, Optional<Membership> stored) {
+        if (t.node.role != Role.PRIMARY || InSyncSet.grantsLease(t.node, t.nanos)) {
+            return;
         }
+        t.node.members.values().stream()
+                .filter(it -> stored.map(Membership::primary).orElse(it.name).equals(it.name))
+                .filter(it -> it.error
+                        .filter(error -> error.startsWith(Refusal.PRIMARY_PREFIX))
+                        .isPresent())
+                .findFirst()
+                .ifPresent(rival -> Demotion.depose(
+                        t,
+                        stored.isPresent()
+                                ? "etcd was restored, and names " + rival.name + " as the primary"
+                                : "etcd has lost its data, and " + rival.name + " is a primary too"));
     }
 
     private static void failed(MemberTransition t, Proposal proposal, Optional<String> failure) {

@@ -59,12 +59,13 @@ final class SnapshotCatchUp {
                 node.snapshots.copy.map(Copy::anchor));
     }
 
+    /// Returns the snapshots to copy. One that was cut here and never committed follows when that boundary is deleted.
     private static Set<Nonce> missing(MemberState node) {
         Set<Nonce> missing = new HashSet<>(node.snapshots.wanted);
         missing.removeAll(node.snapshots.deleted);
         node.membership.flatMap(Membership::revertTo).ifPresent(missing::add);
         node.snapshots.history.stream()
-                .filter(it -> it.kind() == Boundary.Kind.SNAPSHOT)
+                .filter(it -> it.kind() != Boundary.Kind.DAMAGED)
                 .forEach(it -> missing.remove(it.id()));
         return missing;
     }
@@ -82,7 +83,6 @@ final class SnapshotCatchUp {
         });
         boolean serves = t.node.role == Role.PRIMARY ? !t.node.holdsWrites() : t.node.inSync();
         if (state.copy.isPresent()
-                || state.deletion.isPresent()
                 || t.nanos - state.copyNanos < 0
                 || t.membership().snapshots().isEmpty()
                 || t.node.members.isEmpty()

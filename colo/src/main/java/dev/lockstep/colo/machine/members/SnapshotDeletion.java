@@ -20,11 +20,7 @@ final class SnapshotDeletion {
 
     static void proceed(MemberTransition t) {
         SnapshotState state = t.node.snapshots;
-        if (state.history.isEmpty()
-                || state.deletion.isPresent()
-                || state.copy
-                        .filter(it -> it.stage() == SnapshotCatchUp.Stage.COPYING)
-                        .isPresent()) {
+        if (state.history.isEmpty() || state.deletion.isPresent()) {
             return;
         }
         if (t.nanos - state.deletionNanos >= 0) {
