@@ -139,7 +139,7 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state, Li
                 int seconds = Objects.requireNonNullElse(restartAfterSeconds, GuestDefinitions.RESTART_AFTER_DEFAULT);
                 // A definition that has yet to be applied would discard the saved memory.
                 LocalState local = new LocalState(
-                        host.name(), seen.saved(), "", List.of(), List.of(), "", seen.saved(), List.of());
+                        host.name(), seen.saved(), false, List.of(), List.of(), "", seen.saved(), List.of());
                 return catalog.add(view, Definition.of(domain, seconds), host.name(), start || active, local);
             }
             Definition old = known.get().definition();

@@ -84,7 +84,7 @@ final class GuestFollower implements AutoCloseable {
         final Copy definition;
         final Copy firmware;
 
-        /// Whether the definition has been synchronised, which detects a reboot of the host.
+        /// Whether the definition has been synchronised, which shows that the guest still belongs to this host.
         volatile boolean synced;
 
         /// The catalog's version at the last check.

@@ -138,10 +138,9 @@ final class GuestState {
             LocalState old, Inspection seen, DomainXml next, Optional<DomainXml> live, List<String> foreign) {
         List<String> notes = new ArrayList<>(next.warnings());
         List<String> stranded = old.stranded();
-        String boot = old.boot().equals(seen.boot()) ? old.boot() : "";
-        String nvramFile = boot.isEmpty() ? "" : old.nvramFile();
+        String nvramFile = old.nvramFile();
         if (live.isPresent()) {
-            boot = seen.boot();
+            
             nvramFile = next.nvram()
                     .flatMap(DomainDisk::volume)
                     .flatMap(_ -> live.get().nvram())
@@ -162,7 +161,7 @@ final class GuestState {
                 .forEach(it -> disks.add(it.target()));
         foreign.forEach(it ->
                 notes.add("the volume %s does not exist, or belongs to another guest".formatted(Names.quote(it))));
-        return new LocalState(host.name(), true, boot, List.copyOf(disks), stranded, nvramFile, seen.saved(), notes);
+        return new LocalState(host.name(), true, old.ran() || live.isPresent(), List.copyOf(disks), stranded, nvramFile, seen.saved(), notes);
     }
 
     private static List<String> pendingChanges(DomainXml next, DomainXml live, String nvramFile) {
@@ -213,14 +212,14 @@ final class GuestState {
         Semaphore turn = turns(name).firmware();
         turn.acquire();
         try {
-            if (state.boot().isEmpty() || !copyFirmware(domain, state.nvramFile())) {
+            if (!state.ran() || !copyFirmware(domain, state.nvramFile())) {
                 restoreTpm(domain);
             }
             // The new instance uses the volume of the UEFI variables, which the old file must not overwrite.
             ClusterView _ = catalog.store()
                     .update(now -> GuestCatalog.localState(now, name)
                             .filter(it -> it.isAppliedOn(host.name()))
-                            .map(it -> GuestCatalog.put(new CatalogEdit(), now, name, it.withFirmware(it.boot(), "")))
+                            .map(it -> GuestCatalog.put(new CatalogEdit(), now, name, it.withoutNvramFile()))
                             .orElseGet(CatalogEdit::new));
         } finally {
             turn.release();
@@ -253,8 +252,7 @@ final class GuestState {
         }
     }
 
-    /// Copies a guest's firmware files into their volumes, if the files are the newer side. The definition must have
-    /// been synchronised since this host has booted.
+    /// Copies a guest's firmware files into their volumes, if the files are the newer side. It works without etcd.
     void saveFirmware(String name) throws IOException, InterruptedException {
         Semaphore turn = turns(name).firmware();
         turn.acquire();
@@ -264,7 +262,7 @@ final class GuestState {
             LocalState state = GuestCatalog.localState(view, name).orElse(LocalState.NONE);
             if (guest.isPresent()
                     && state.host().equals(host.name())
-                    && !state.boot().isEmpty()) {
+                    && state.ran()) {
                 DomainXml domain = parse(guest.get().definition().xml());
                 Set<String> volumes = guest.get().definition().volumes();
                 if (Stream.concat(domain.tpmVolume().stream(), domain.nvram().flatMap(DomainDisk::volume).stream())
@@ -284,8 +282,8 @@ final class GuestState {
         byte[] tpm = domain.tpmVolume().isEmpty()
                 ? new byte[0]
                 : libvirt.readTpm(domain.uuid(), domain.tpmVersion().orElseThrow());
-        if (tpm.length > 0) {
-            withVolume(domain.tpmVolume().orElseThrow(), volume -> FirmwareVolumes.writeTpm(volume, tpm));
+        boolean complete = FirmwareVolumes.isCompleteTpmState(tpm);
+if (complete) { withVolume(domain.tpmVolume().orElseThrow(), volume -> FirmwareVolumes.writeTpm(volume, tpm));
         }
         Optional<String> nvram = domain.nvram().flatMap(DomainDisk::volume);
         if (nvram.isPresent() && !nvramFile.isEmpty()) {
@@ -294,7 +292,7 @@ final class GuestState {
                 withVolume(nvram.get(), volume -> FirmwareVolumes.writeNvram(volume, file));
             }
         }
-        return tpm.length > 0;
+        return complete;
     }
 
     private void withVolume(String name, VolumeWork work) throws IOException {

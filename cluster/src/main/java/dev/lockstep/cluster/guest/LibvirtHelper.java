@@ -40,18 +40,17 @@ record LibvirtHelper(Path socket) {
 
     /// A domain in this host's libvirt.
     ///
-    /// @param boot the ID of this boot of the host
     /// @param saved whether it has a memory image from `virsh managedsave`
     /// @param next its XML for the next start; empty if it is not persistent
     /// @param live the XML of its instance, or again that for the next start
-    record Inspection(String boot, boolean saved, String next, String live) {}
+    record Inspection(boolean saved, String next, String live) {}
 
     Inspection inspect(String uuid) throws IOException {
         String[] parts = call("inspect " + uuid, "").split("\f", -1);
         if (parts.length != 5) {
             throw new IOException("the helper's reply is invalid");
         }
-        return new Inspection(parts[0].strip(), !parts[1].isBlank(), parts[2].strip(), parts[3].strip());
+        return new Inspection(!parts[1].isBlank(), parts[2].strip(), parts[3].strip());
     }
 
     /// Makes a domain persistent, and disables libvirt's autostart for it.

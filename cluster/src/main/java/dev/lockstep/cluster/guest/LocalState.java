@@ -6,8 +6,8 @@ import java.util.List;
 ///
 /// @param host the host that has observed it
 /// @param applied whether that host's libvirt has received the stored definition, so that its own is the newer one
-/// @param boot the ID of the boot during which that host's firmware files are at least as new as their volumes;
-///     empty if the volumes count
+/// @param ran whether the guest has run there since its volumes were last replaced, so that the host's firmware
+///     files are at least as new as their volumes
 /// @param disks the writable disks that the cluster does not replicate or fence, such as `vdb`
 /// @param stranded those of `disks` for which the next start would use another source
 /// @param nvramFile the file of UEFI variables that the instance uses instead of their volume; empty if none
@@ -16,14 +16,14 @@ import java.util.List;
 record LocalState(
         String host,
         boolean applied,
-        String boot,
+        boolean ran,
         List<String> disks,
         List<String> stranded,
         String nvramFile,
         boolean saved,
         List<String> notes) {
     /// The state of a guest whose stored definition and volumes replace all that a host has.
-    static final LocalState NONE = new LocalState("", false, "", List.of(), List.of(), "", false, List.of());
+    static final LocalState NONE = new LocalState("", false, false, List.of(), List.of(), "", false, List.of());
 
     LocalState {
         disks = List.copyOf(disks);
@@ -42,10 +42,10 @@ record LocalState(
 
     /// Returns the state after the stored definition has changed. Only the firmware files still count.
     LocalState redefined() {
-        return new LocalState(host, false, boot, List.of(), List.of(), nvramFile, false, List.of());
+        return new LocalState(host, false, ran, List.of(), List.of(), nvramFile, false, List.of());
     }
 
-    LocalState withFirmware(String nextBoot, String nextNvramFile) {
-        return new LocalState(host, applied, nextBoot, disks, stranded, nextNvramFile, saved, notes);
+    LocalState withoutNvramFile() {
+        return new LocalState(host, applied, ran, disks, stranded, "", saved, notes);
     }
 }
