@@ -135,24 +135,25 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
     }
 
     /// Powers the guest's host off, while the guest writes during its shutdown.
-void powerOffHost() {
- Host host = host();
- guest.write(host, "early");
- long _ = guest.begin(host, """
+    void powerOffHost() {
+        Host host = host();
+        guest.write(host, "early");
+        long _ = guest.begin(host, """
      init=$(pidof dd); kill -STOP $init
      dd if=$(readlink /proc/$init/fd/0) of=/dev/null bs=24 count=1
      sleep 2; echo late | tee /mnt/vda/word >/mnt/vdb/word; uefi-variable late; tpm-value late; kill -KILL $init""");
- guest.run(host, "until [ $(pidof dd | wc -w) = 2 ]; do sleep 0.1; done");
- // The shutdown may kill the command.
- Peer.Result _ = host.attempt("systemctl poweroff");
- await().atMost(Host.TIMEOUT).until(() -> Files.notExists(host.hosts().share().resolve(host.name() + ".on")));
- await().atMost(Host.TIMEOUT).until(() -> othersThan(host).stream().anyMatch(GuestStateScenarios::runsGuest));
- guest.assertHas(host(), "late");
- host.powerOn();
- host.run("lockstep cluster status --wait");
-}
+        guest.run(host, "until [ $(pidof dd | wc -w) = 2 ]; do sleep 0.1; done");
+        // The shutdown may kill the command.
+        Peer.Result _ = host.attempt("systemctl poweroff");
+        await().atMost(Host.TIMEOUT)
+                .until(() -> Files.notExists(host.hosts().share().resolve(host.name() + ".on")));
+        await().atMost(Host.TIMEOUT).until(() -> othersThan(host).stream().anyMatch(GuestStateScenarios::runsGuest));
+        guest.assertHas(host(), "late");
+        host.powerOn();
+        host.run("lockstep cluster status --wait");
+    }
 
-void resumeSavedMemory() {
+    void resumeSavedMemory() {
         Host host = host();
         String boot = guest.bootId(host);
         guest.write(host, "saved");

@@ -16,6 +16,9 @@ public final class DomainDisk {
     /// How many seconds QEMU holds requests back while the service restarts.
     private static final String RECONNECT_DELAY = "60";
 
+    /// QEMU drops a failed write of UEFI variables and cannot pause the guest for it, so it waits for up to a year.
+    private static final String NVRAM_RECONNECT_DELAY = "31536000";
+
     /// Without these, an I/O error reaches the guest instead of pausing it.
     private static final List<String> ERROR_POLICIES = List.of("error_policy", "rerror_policy");
 
@@ -33,6 +36,10 @@ public final class DomainDisk {
         disk.moveTo(volume);
         disk.disk.child("target").set("dev", target);
         return disk.disk.text();
+    }
+
+    private boolean isNvram() {
+        return disk.element().getTagName().equals("nvram");
     }
 
     /// Returns the name of the device, such as `vda`.
@@ -94,8 +101,7 @@ public final class DomainDisk {
 
     /// Returns its file or block device; empty if it has another kind of source.
     public String path() {
-        String text =
-                disk.element().getTagName().equals("nvram") ? disk.content().strip() : "";
+        String text = isNvram() ? disk.content().strip() : "";
         return Stream.of(disk.get("source", "file"), disk.get("source", "dev"), text)
                 .filter(it -> !it.isEmpty())
                 .findFirst()
@@ -161,7 +167,7 @@ public final class DomainDisk {
 
     /// Makes a volume with the same content the source, over NBD.
     public void moveTo(String volume) {
-        if (disk.element().getTagName().equals("nvram")) {
+        if (isNvram()) {
             disk.setContent("").unset("template", "templateFormat");
         } else {
             // Native AIO and the metadata cache apply only to local images.
@@ -205,7 +211,7 @@ public final class DomainDisk {
         }
         boolean reconnects = disk.has("source/reconnect");
         if (!reconnects) {
-            disk.child("source").child("reconnect").set("delay", RECONNECT_DELAY);
+            disk.child("source").child("reconnect").set("delay", isNvram() ? NVRAM_RECONNECT_DELAY : RECONNECT_DELAY);
         }
         boolean needsPolicy = disk.has("driver")
                 && ERROR_POLICIES.stream().allMatch(it -> disk.get("driver", it).isEmpty());

@@ -31,12 +31,14 @@ public final class FirmwareVolumes {
     private FirmwareVolumes() {}
 
     /// Returns false for a file of swtpm that a power failure has left empty, zeroed or short.
-static boolean isCompleteTpmState(byte[] file) {
- // The header begins with its version. Versions 1 and 2 have the file's length at offset 6.
- return file.length >= 10 && file[0] != 0 && (file[0] > 2 || ByteBuffer.wrap(file).getInt(6) == file.length);
-}
+    static boolean isCompleteTpmState(byte[] file) {
+        // The header begins with its version. Versions 1 and 2 have the file's length at offset 6.
+        return file.length >= 10
+                && file[0] != 0
+                && (file[0] > 2 || ByteBuffer.wrap(file).getInt(6) == file.length);
+    }
 
-/// Returns the newest state of a TPM; empty if none was ever stored.
+    /// Returns the newest state of a TPM; empty if none was ever stored.
     ///
     /// @throws IOException if the volume has data, but no valid state
     static Optional<byte[]> readTpm(BlockDevice volume) throws IOException {

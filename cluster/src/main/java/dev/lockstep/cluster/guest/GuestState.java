@@ -86,8 +86,9 @@ final class GuestState {
         }
         Optional<LocalState> known = GuestCatalog.localState(read, name);
         Inspection before = libvirt.inspect(stored.uuid());
-        // An earlier release stores no state, and undefines a domain that has left its host.
-        boolean applied = known.map(it -> it.isAppliedOn(host.name())).orElse(true);
+        // An earlier release stores no state, and defines the domain at each start.
+        boolean applied = known.map(it -> it.isAppliedOn(host.name()))
+                .orElse(own(read, name).orElseThrow().phase() != Guest.Phase.STARTING);
         if (!applied && before.saved()) {
             LOG.warn("{}: discarding its saved memory, because its definition or its data was replaced", name);
             libvirt.run("forget", stored);
@@ -140,7 +141,7 @@ final class GuestState {
         List<String> stranded = old.stranded();
         String nvramFile = old.nvramFile();
         if (live.isPresent()) {
-            
+
             nvramFile = next.nvram()
                     .flatMap(DomainDisk::volume)
                     .flatMap(_ -> live.get().nvram())
@@ -161,7 +162,15 @@ final class GuestState {
                 .forEach(it -> disks.add(it.target()));
         foreign.forEach(it ->
                 notes.add("the volume %s does not exist, or belongs to another guest".formatted(Names.quote(it))));
-        return new LocalState(host.name(), true, old.ran() || live.isPresent(), List.copyOf(disks), stranded, nvramFile, seen.saved(), notes);
+        return new LocalState(
+                host.name(),
+                true,
+                old.ran() || live.isPresent(),
+                List.copyOf(disks),
+                stranded,
+                nvramFile,
+                seen.saved(),
+                notes);
     }
 
     private static List<String> pendingChanges(DomainXml next, DomainXml live, String nvramFile) {
@@ -260,9 +269,7 @@ final class GuestState {
             ClusterView view = catalog.store().view();
             Optional<Guest> guest = own(view, name);
             LocalState state = GuestCatalog.localState(view, name).orElse(LocalState.NONE);
-            if (guest.isPresent()
-                    && state.host().equals(host.name())
-                    && state.ran()) {
+            if (guest.isPresent() && state.host().equals(host.name()) && state.ran()) {
                 DomainXml domain = parse(guest.get().definition().xml());
                 Set<String> volumes = guest.get().definition().volumes();
                 if (Stream.concat(domain.tpmVolume().stream(), domain.nvram().flatMap(DomainDisk::volume).stream())
@@ -283,7 +290,8 @@ final class GuestState {
                 ? new byte[0]
                 : libvirt.readTpm(domain.uuid(), domain.tpmVersion().orElseThrow());
         boolean complete = FirmwareVolumes.isCompleteTpmState(tpm);
-if (complete) { withVolume(domain.tpmVolume().orElseThrow(), volume -> FirmwareVolumes.writeTpm(volume, tpm));
+        if (complete) {
+            withVolume(domain.tpmVolume().orElseThrow(), volume -> FirmwareVolumes.writeTpm(volume, tpm));
         }
         Optional<String> nvram = domain.nvram().flatMap(DomainDisk::volume);
         if (nvram.isPresent() && !nvramFile.isEmpty()) {
