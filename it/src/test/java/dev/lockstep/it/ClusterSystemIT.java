@@ -74,6 +74,55 @@ class ClusterSystemIT {
         new GuestStateScenarios(all(), UefiGuest.install(hosts.get("alpha"), uefi.name())).followGuide();
     }
 
+    private GuestStateScenarios state() {
+        return new GuestStateScenarios(all(), uefi);
+    }
+
+    @Test
+    @Order(2)
+    void a_failover_keeps_changes_of_the_definition_and_the_firmware_state() throws IOException {
+        state().failOverAfterChanges();
+    }
+
+    @Test
+    @Order(3)
+    void the_firmware_state_follows_a_migration() {
+        state().migrate();
+    }
+
+    @Test
+    @Order(4)
+    void an_external_snapshot_is_reported_until_it_is_merged() {
+        state().reportExternalSnapshot();
+    }
+
+    @Test
+    @Order(5)
+    void saved_memory_is_resumed() {
+        state().resumeSavedMemory();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(6)
+    void an_unprotected_guest_starts_on_older_data_only_on_request() {
+        state().loseUnprotectedGuest();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(7)
+    void firmware_changes_during_a_hosts_shutdown_reach_the_next_host() {
+        state().powerOffHost();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(8)
+    void a_stopped_domain_is_imported_for_vhost_user() {
+        state().importStopped();
+    }
+
     private GuestOperations operations() {
         return new GuestOperations(all(), uefi);
     }

@@ -40,6 +40,7 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         assertContains(result.errors(), "deleted the unused volume vm1-vdb", "UEFI variables move into their volume");
         assertContains(alpha.run(GUIDE.get("lockstep guest list")), "vm1-nvram", "vm1-tpm", "vm1-vda", "vm1-vdb");
         alpha.run("cd %s; test -s vm1-a.qcow2; test -s vm1-b.raw".formatted(UefiGuest.IMAGES));
+        alpha.run("(( $(du -sm /var/lib/lockstep/pool/vm1-vda@* | cut -f1) < 16 ))");
         guest.assertHas(alpha, "before");
         assertEquals(boot, guest.bootId(alpha));
 
@@ -61,7 +62,8 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         guest.assertHas(host, "before");
     }
 
-    /// Attaches a volume, changes the firmware state, and cuts the host's power. One other host lacks the ISO.
+    /// Attaches a volume, changes the firmware state, and cuts the host's power. One other host lacks the ISO. The
+    /// guest must not have been restarted since its import.
     void failOverAfterChanges() throws IOException {
         Host dead = host();
         Host heir = othersThan(dead).getLast();
@@ -93,16 +95,12 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         heir.eventually("lockstep cluster status --wait | grep 'Nothing needs attention'");
     }
 
-    /// Waits until a replica has the present state of the TPM, and fails if that takes more than a moment.
+    /// Waits until a replica has the present firmware state, which trails the host's files by a fraction of a second.
     private static void awaitFirmwareCopy(Host host) {
-        host.run("""
-            file=$(echo %s); size=$(stat -c %%s $file); image=$(echo /var/lib/lockstep/pool/vm1-tpm@*/disk.raw)
-            for try in $(seq 100); do
-              if cmp -s -n $size -i 0:20 $file $image || cmp -s -n $size -i 0:524308 $file $image; then break; fi
-              sleep 0.1
-            done
-            until cmp -s /var/lib/libvirt/qemu/nvram/vm1_VARS.fd /var/lib/lockstep/pool/vm1-nvram@*/disk.raw ||
-              ! grep -q vm1_VARS.fd /run/libvirt/qemu/vm1.xml; do sleep 0.1; done""".formatted(TPM_FILE));
+        host.eventually("""
+            cd /var/lib/lockstep/pool; file=$(echo %s); size=$(stat -c %%s $file)
+            cmp -n $size -i 0:20 $file vm1-tpm@*/disk.raw || cmp -n $size -i 0:524308 $file vm1-tpm@*/disk.raw
+            cmp /var/lib/libvirt/qemu/nvram/vm1_VARS.fd vm1-nvram@*/disk.raw""".formatted(TPM_FILE));
     }
 
     private static String write(String volume) {

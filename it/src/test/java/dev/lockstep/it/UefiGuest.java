@@ -37,7 +37,7 @@ record UefiGuest(String name) {
               --memory 192 --vcpus 1 --tpm emulator,version=2.0 --network none --graphics none --controller usb,model=none \\
               --boot uefi,firmware.feature0.name=secure-boot,firmware.feature0.enabled=no \\
               --boot kernel=/share/uefi/vmlinuz,initrd=/share/uefi/initrd,kernel_args='console=ttyS0 quiet cryptomgr.notests' \\
-              --disk %2$s/%1$s-a.qcow2 --disk %2$s/%1$s-b.raw --disk %3$s,device=cdrom \\
+              --disk %2$s/%1$s-a.qcow2,discard=unmap --disk %2$s/%1$s-b.raw --disk %3$s,device=cdrom \\
               --check all=off --noautoconsole""".formatted(name, IMAGES, ISO));
         return new UefiGuest(name);
     }
