@@ -90,6 +90,11 @@ public final class BackupWriter implements AutoCloseable {
         return Objects.requireNonNull(images.get(file));
     }
 
+    /// Fails the writes that wait for the storage, so that the caller can stop its copy. No commit may follow.
+    public void cancel() {
+        images.values().forEach(ImageWriter::cancel);
+    }
+
     /// Throws the first error that a write to a disk has met. An NBD client receives only its error code.
     public void checkWrites() throws IOException {
         for (ImageWriter image : images.values()) {

@@ -241,6 +241,11 @@ final class ImageWriter implements BlockDevice {
         return error;
     }
 
+    /// Fails the requests that wait for the storage.
+    void cancel() {
+        upload.cancel();
+    }
+
     /// Throws the first error of a request. The image becomes durable only with [#finish].
     @Override
     public void flush() throws BlockException {

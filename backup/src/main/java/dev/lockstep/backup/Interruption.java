@@ -61,12 +61,20 @@ public final class Interruption implements AutoCloseable {
     }
 
     /// Runs a copy, and cancels it if this thread is interrupted.
+    static void copy(DeviceCopy copy) throws IOException {
+        copy(copy, () -> {}, () -> {});
+    }
+
+    /// Runs a copy that can be interrupted, with callbacks on this thread.
     ///
-    /// @param eachSecond runs on this thread while the copy does
-    static void copy(DeviceCopy copy, Runnable eachSecond) throws IOException {
+    /// @param onCancel ends the requests in flight
+    static void copy(DeviceCopy copy, Runnable onCancel, Runnable eachSecond) throws IOException {
         await(
                 copy::run,
-                _ -> copy.cancel(new BlockException(BlockException.Kind.IO, "interrupted")),
+                _ -> {
+                    copy.cancel(new BlockException(BlockException.Kind.IO, "interrupted"));
+                    onCancel.run();
+                },
                 _ -> eachSecond.run());
     }
 

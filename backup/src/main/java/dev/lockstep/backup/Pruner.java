@@ -223,8 +223,7 @@ public final class Pruner {
                         extent -> new Selection.Part(
                                 extent.length(), extent.depth() != 0 && extent.depth() <= layers.size())));
                 ImageWriter target = resources.add(repository.create(merged));
-                Interruption.copy(
-                        new DeviceCopy(source, new Gate(target), target.size(), SnapshotBackup.COPY_OPTIONS), () -> {});
+                Interruption.copy(new DeviceCopy(source, new Gate(target), target.size(), SnapshotBackup.COPY_OPTIONS));
                 written = target.finish();
             }
             repository.commit(repository.manifest().backups(), Map.of(file, written));

@@ -56,9 +56,8 @@ public final class Repository implements AutoCloseable {
     private Repository(Storage storage, Access access, @Nullable EncryptionKey key) throws IOException {
         this.storage = storage;
         this.key = key;
-        if (access != Access.CREATE) {
-            Manifest _ = read(storage);
-        }
+        // Nothing is written to a location that cannot be used.
+        Manifest _ = access == Access.CREATE ? storage.readManifest() : read(storage);
         try {
             storage.lock(access);
             if (access == Access.CREATE && storage.readManifest() == null) {

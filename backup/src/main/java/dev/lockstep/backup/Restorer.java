@@ -82,8 +82,7 @@ public final class Restorer {
                 throw new IOException(failed + "it contains data. Pass --force to overwrite it");
             }
             Interruption.copy(
-                    new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.with(!overwrite, false)),
-                    () -> {});
+                    new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.with(!overwrite, false)));
             target.flush();
         }
     }
@@ -104,13 +103,11 @@ public final class Restorer {
                 Qcow2Creator.create(target, null, CreateOptions.of(source.size()));
                 target = new Gate(resources.add(Qcow2Device.open(target, null, null, Qcow2Options.DEFAULTS, false)));
             }
-            Interruption.copy(
-                    new DeviceCopy(
-                            source,
-                            target,
-                            disk.sizeBytes(),
-                            CopyOptions.DEFAULT.with(regular || format == Format.QCOW2, false)),
-                    () -> {});
+            Interruption.copy(new DeviceCopy(
+                    source,
+                    target,
+                    disk.sizeBytes(),
+                    CopyOptions.DEFAULT.with(regular || format == Format.QCOW2, false)));
             target.flush();
         }
     }

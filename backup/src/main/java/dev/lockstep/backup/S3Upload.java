@@ -17,6 +17,7 @@ import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -41,6 +42,9 @@ final class S3Upload implements Upload {
     private final Semaphore connections = new Semaphore(PARALLEL_PARTS, true);
     private final Map<Integer, String> etags = new ConcurrentSkipListMap<>();
     private final FutureTask<String> uploadId;
+
+    /// Whether the server may hold parts of this upload.
+    private final AtomicBoolean unfinished = new AtomicBoolean();
 
     /// Guards the fields below, and is notified when they change.
     private final Object lock = new Object();
@@ -144,6 +148,7 @@ final class S3Upload implements Upload {
         if (failure != null) {
             return;
         }
+        unfinished.set(true);
         senders.add(Thread.ofVirtual().name("s3-part").start(() -> {
             IOException error = null;
             try {
@@ -237,20 +242,33 @@ final class S3Upload implements Upload {
         boolean created = bucket.completeUpload(key, uploadId.get(), etags.values(), writeId);
         // A repeated request may have started a second upload.
         bucket.abortUploads(key);
+        unfinished.set(false);
         return created;
     }
 
     @Override
-    public void close() {
-        List<Part> open;
+    public void cancel() {
         synchronized (lock) {
             failure = failure == null
-                    ? new IOException("the upload of %s has ended".formatted(bucket.describe(key)))
+                    ? new IOException("the upload of %s was cancelled".formatted(bucket.describe(key)))
                     : failure;
             senders.forEach(Thread::interrupt);
-            open = List.copyOf(parts.values());
             lock.notifyAll();
         }
+    }
+
+    @Override
+    public void close() {
+        cancel();
+        List<Part> open;
+        synchronized (lock) {
+            open = List.copyOf(parts.values());
+            parts.clear();
+        }
         open.forEach(part -> part.file.close());
+        if (unfinished.getAndSet(false)) {
+            // A writer that has been taken over cannot clean up the repository, but this name is its own.
+            Interruption.attempt(() -> bucket.abortUploads(key));
+        }
     }
 }

@@ -125,7 +125,7 @@ public record SnapshotBackup(
                     writer.disk(disk.name()),
                     size,
                     COPY_OPTIONS);
-            Interruption.copy(copy, () -> listener.progress(before + copy.doneBytes(), total));
+            Interruption.copy(copy, writer::cancel, () -> listener.progress(before + copy.doneBytes(), total));
             Interruption.check();
             done += size;
             listener.progress(done, total);

@@ -10,6 +10,9 @@ interface Upload extends Closeable {
     /// Waits while the storage is too far behind. Thread-safe.
     default void awaitCapacity() throws IOException {}
 
+    /// Ends the waits for the storage with a failure, where that is possible. Thread-safe.
+    default void cancel() {}
+
     /// Writes one chunk. Each is written once, in any order, and only the last may be short. Thread-safe.
     void write(long offset, ByteBuffer chunk) throws IOException;
 

@@ -42,7 +42,7 @@ class DirectoryRepositoryTest extends RepositoryContract {
 
     @Override
     int multipartBytes() {
-        return 4 * MIB;
+        return 6 * MIB;
     }
 
     @Override

@@ -60,7 +60,7 @@ abstract class RepositoryContract {
     /// Makes the current writer look as if it had not renewed its lease.
     abstract void expireLease() throws IOException;
 
-    /// Returns the size of a disk whose image is written in several parts, a multiple of 1 MiB.
+    /// Returns the size of a disk whose image has two whole parts and some more, a multiple of 2 MiB.
     abstract int multipartBytes();
 
     /// Returns a directory with the repository's files.
@@ -193,7 +193,7 @@ abstract class RepositoryContract {
         Path keyFile = Files.writeString(tempDir.resolve("key"), "0123456789abcdef".repeat(4));
         compress = kind.equals("compressed");
         key = kind.equals("encrypted") ? new EncryptionKey(keyFile) : null;
-        byte[] disk = contents(kind.equals("plain") ? multipartBytes() : 3 * MIB);
+        byte[] disk = contents(kind.equals("plain") ? multipartBytes() / 2 : 3 * MIB);
         backUp("s1", disk, null);
         backUp("s2", disk, "s1", change(disk, 100, MIB, 0), change(disk, 2 * MIB, CLUSTER, 1));
         assertClean();

@@ -9,10 +9,16 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.backup.s3.Bucket;
 import dev.lockstep.backup.s3.Payload;
 import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Extent;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
+import dev.lockstep.block.SoakOnly;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashMap;
@@ -21,7 +27,9 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -166,7 +174,7 @@ class S3RepositoryTest extends RepositoryContract {
             boolean lost = attempt == 2 || (line.startsWith("PUT") && line.contains("manifest") && attempt % 2 == 0);
             return !lost ? reply : line.startsWith("GET") ? reply.substring(0, reply.length() - 3) : "";
         });
-        backUp("s1", contents(20 * MIB), null);
+        backUp("s1", contents(multipartBytes() / 2), null);
         assertTrue(attempts.keySet().stream().anyMatch(line -> line.contains("partNumber=2")), attempts::toString);
         assertEquals(List.of(1), assertRestorable(location()));
         assertClean();
@@ -189,6 +197,59 @@ class S3RepositoryTest extends RepositoryContract {
         assertTrue(Objects.requireNonNull(delayed.get()).send().startsWith("HTTP/1.1 412"));
         expected.put(1, disk);
         assertEquals(List.of(1), assertRestorable(location()));
+    }
+
+    @Test
+    @SoakOnly
+    void a_hanging_server_stops_the_copy_and_an_interrupt_ends_it() throws Exception {
+        Semaphore hanging = new Semaphore(0);
+        inject((head, forward) -> {
+            if (head.contains("partNumber")) {
+                hanging.acquireUninterruptibly();
+            }
+            return forward.send();
+        });
+        AtomicLong reached = new AtomicLong();
+        BlockDevice disk = new FilterDevice(new MemoryDevice(100L << 30)) {
+            @Override
+            public List<Extent> extents(long offset, long length) {
+                return List.of(Extent.of(offset, length, Extent.Kind.DATA));
+            }
+
+            @Override
+            public boolean readNow(long offset, ByteBuffer target) {
+                return false;
+            }
+
+            @Override
+            public void read(long offset, ByteBuffer target) {
+                reached.addAndGet(target.remaining());
+                while (target.hasRemaining()) {
+                    target.putLong(1);
+                }
+            }
+        };
+        Thread caller = Thread.currentThread();
+        AtomicLong before = new AtomicLong();
+        SnapshotBackup.Listener interrupter = new SnapshotBackup.Listener() {
+            @Override
+            public void report(String message) {}
+
+            @Override
+            public void progress(long doneBytes, long totalBytes) {
+                if (before.getAndSet(doneBytes) == doneBytes && hanging.getQueueLength() == 4) {
+                    caller.interrupt();
+                }
+            }
+        };
+        try (Repository repository = open(Repository.Access.CREATE)) {
+            assertThrows(
+                    InterruptedException.class, () -> request("s1", disk, null).writeTo(repository, interrupter));
+        } finally {
+            hanging.release(100);
+        }
+        assertTrue(reached.get() < 11 * 16 * MIB + 32 * MIB, reached::toString);
+        assertClean();
     }
 
     @Test

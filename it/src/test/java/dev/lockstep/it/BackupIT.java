@@ -8,17 +8,21 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Ports;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// `lockstep backup` as a process: signals, hooks, `serve`, read-only storage and a server on another host.
+/// `lockstep backup` as a process: signals, hooks, `serve`, S3, read-only storage and a server on another host.
 @NeedsPeers
 class BackupIT {
     private static final String NBD = "nbd -t -f raw -k @/nbd --monitor unix:@/mon @/disk.raw";
@@ -94,6 +98,74 @@ class BackupIT {
         }
     }
 
+    /// Runs the guide's commands for S3, and then every other subcommand.
+    @Test
+    void every_command_works_on_s3() throws Exception {
+        Peer.run(new ProcessBuilder(Lockstep.ROOT + "/it/rigs/s3"), Duration.ofMinutes(5))
+                .expectSuccess();
+        int port = Ports.free();
+        Process server = new ProcessBuilder(words(Lockstep.ROOT + "/it/rigs/s3 @ " + port))
+                .redirectErrorStream(true)
+                .redirectOutput(directory.resolve("s3.log").toFile())
+                .start();
+        Files.writeString(directory.resolve("keys.psk"), "alice:" + "ab".repeat(32) + "\n");
+        try (Lockstep _ = Lockstep.start(words(NBD))) {
+            await().until(() -> Peer.run(words(
+                                    "curl -sf --noproxy * --cacert @/certs/public.crt https://127.0.0.1:%d/minio/health/cluster"
+                                            .formatted(port)))
+                            .exit()
+                    == 0);
+            String script = """
+    cd @; set -a; . ./environment; PATH=$0:$PATH LOCKSTEP_NO_BUILD=1 LOCKSTEP_MONITOR=unix:mon
+    AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
+    %s
+    cmp disk.raw from-s3.raw
+    backup() { lockstep backup "$1" --repo s3://backups/vm1 "$2" $3; }
+    disk='nbd+unix:///?socket=nbd'
+    qemu-io -f raw -c 'write -P 1 1M 4k' "$disk"; cp disk.raw second.raw
+    backup run --no-create | grep incremental
+    backup pin 2
+    backup prune --keep-last=1 | grep 'kept 2 of 2'
+    lockstep backup verify --repo s3://backups/vm1 | grep '2 of disk: ok'
+    qemu-io -f raw -c 'write -z 0 3M' "$disk"
+    backup restore "$disk" 2>&1 | grep 'it contains data. Pass --force'
+    backup restore "$disk" --force; cmp disk.raw second.raw
+    """.formatted(Guide.read("backup").get("# Needs an S3"));
+            Peer.run(new ProcessBuilder(words("sh -ec", script, Lockstep.ROOT.toString())), Duration.ofMinutes(5))
+                    .expectSuccess();
+            Map<String, String> variables = new HashMap<>();
+            Files.readAllLines(directory.resolve("environment"))
+                    .forEach(line -> variables.put(line.split("=", 2)[0], line.split("=", 2)[1]));
+            String address = "127.0.0.1:" + Ports.free();
+            try (Lockstep _ = Lockstep.start(
+                    variables,
+                    words("backup serve --repo s3://backups/vm1 --tls-psk @/keys.psk --listen " + address))) {
+                Peer.run(
+                                "nbdcopy",
+                                "nbds://alice@%s/?tls-psk-file=%s/keys.psk".formatted(address, directory),
+                                directory + "/served.raw")
+                        .expectSuccess();
+            }
+            assertEquals(-1, Files.mismatch(directory.resolve("served.raw"), directory.resolve("second.raw")));
+        } finally {
+            server.destroyForcibly().waitFor();
+        }
+    }
+
+    @Test
+    @NeedsRoot
+    void a_disk_in_a_directory_that_the_server_cannot_write_is_backed_up() {
+        String script = """
+    cd @; mkdir images; mv disk.raw images; chmod 555 images; export LOCKSTEP_NO_BUILD=1
+    setpriv --bounding-set -dac_override --inh-caps -dac_override \\
+        "$0" nbd --fork --pid-file @/pid -t -f raw -k @/nbd --monitor unix:@/mon images/disk.raw
+    trap 'kill $(cat pid)' EXIT
+    "$0" backup run --repo repo --monitor unix:mon | grep 'after a restart.*Make its directory writable'
+    "$0" backup run --repo repo --monitor unix:mon | grep incremental
+    """;
+        Peer.run(words("sh -ec", script, Lockstep.ROOT + "/lockstep")).expectSuccess();
+    }
+
     @Test
     @NeedsRoot
     void a_read_only_repository_without_a_lock_file_is_read_even_after_an_unfinished_commit() throws Exception {
@@ -102,7 +174,7 @@ class BackupIT {
         }
         String script = """
             cd @/repo; rm lock
-            mv 000001-disk.qcow2 000001-disk.qcow2.$(sha256sum 000001-disk.qcow2 | cut -c-16)
+            mv 000001-disk.qcow2 000001-disk.qcow2.$(grep sha256 manifest.json | cut -d'"' -f4 | cut -c-16)
             cd @; mount --bind -o ro repo repo; export LOCKSTEP_NO_BUILD=1
             for command in list verify 'prune --dry-run --keep-last 1' 'restore out'; do
                 "$0" backup $command --repo repo

@@ -6,6 +6,7 @@ import dev.lockstep.backup.s3.S3Transport.Request;
 import dev.lockstep.block.file.FileErrors;
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.net.SocketTimeoutException;
 import java.net.UnknownHostException;
 import java.nio.charset.StandardCharsets;
 import java.security.cert.CertificateException;
@@ -19,6 +20,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import javax.net.ssl.SSLHandshakeException;
@@ -32,12 +34,12 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class Bucket {
-    private static final int ATTEMPTS = 10;
+    private static final int ATTEMPTS = 11;
 
     /// The attempts before the server has ever replied, when a wrong endpoint is the likely cause.
     private static final int FIRST_ATTEMPTS = 3;
 
-    private static final long BACKOFF_MILLIS = 100;
+    private static final long BACKOFF_MILLIS = 50;
     private static final long BACKOFF_MILLIS_MAX = 20_000;
     private static final int LISTED_MAX = 1_000_000;
     private static final String WRITE_ID = "x-amz-meta-write-id";
@@ -275,6 +277,8 @@ public final class Bucket {
                     repeatable =
                             lateError || TRANSIENT_STATUS.contains(reply.status()) || TRANSIENT_CODES.contains(code);
                 } catch (IOException e) {
+                    // A time-out has taken long already.
+                    attempt += e instanceof SocketTimeoutException ? 3 : 0;
                     repeatable = !(e instanceof SSLHandshakeException && e.getCause() instanceof CertificateException);
                     cause = repeatable
                             ? "%s%s (%s). Check the endpoint and the network"
@@ -290,6 +294,14 @@ public final class Bucket {
                 }
                 long limit = Math.min(BACKOFF_MILLIS_MAX, BACKOFF_MILLIS << attempt);
                 Thread.sleep(Duration.ofMillis(ThreadLocalRandom.current().nextLong(limit / 2, limit)));
+                // A server may reject a write without reading its body, which the sender sees as a broken connection.
+                if (request.method().equals("PUT") && request.headers().containsKey(WRITE_ID)) {
+                    Stat stat = stat(request.key());
+                    if (!Objects.equals(
+                            stat == null ? null : stat.etag(), request.headers().get("If-Match"))) {
+                        return new Reply(412, Map.of(), new byte[0]);
+                    }
+                }
             }
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();

@@ -112,6 +112,13 @@ public final class BitmapFile implements BitmapKeeper {
                     "cannot add a persistent bitmap: %s is damaged or belongs to another disk. Move it away and reopen the disk"
                             .formatted(file));
         }
+        Path directory = file.toAbsolutePath().getParent();
+        if (directory != null && !Files.isWritable(directory)) {
+            throw new BlockException(
+                    Kind.INVALID,
+                    "cannot add a persistent bitmap: %s cannot be written. Make its directory writable for the server"
+                            .formatted(file));
+        }
         if (kept >= COUNT_MAX) {
             throw new BlockException(
                     Kind.UNSUPPORTED,

@@ -202,11 +202,17 @@ final class BackupRun {
                 addTarget(name, targets.export(plan.source(), prepareParts(writer, plan)));
                 addActions(actions, name, plan);
             }
-            startJobs(actions);
-            boolean peerCovered = pair != null && isInSync(pair, server.query("colo-status"));
-            awaitJobs(plans.size(), writer);
-            objects.removeJobs();
-            return peerCovered;
+            try {
+                startJobs(actions);
+                boolean peerCovered = pair != null && isInSync(pair, server.query("colo-status"));
+                awaitJobs(plans.size(), writer);
+                objects.removeJobs();
+                return peerCovered;
+            } catch (IOException | InterruptedException | RuntimeException e) {
+                // The target server waits for its requests.
+                writer.cancel();
+                throw e;
+            }
         }
     }
 

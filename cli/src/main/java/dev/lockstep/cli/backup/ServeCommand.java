@@ -87,7 +87,10 @@ final class ServeCommand extends RepositoryCommand.WithKey {
 
     /// Starts the server, and returns the URI of its first export.
     private NbdUri start(PairTls tls, Closer resources) throws IOException, InterruptedException {
-        tls.check();
+        // This command makes no connections, so it needs no client key.
+        if (tls.server() != null) {
+            tls.server().check();
+        }
         List<Export> exports = openExports(resources);
         Address address = listen != null
                 ? listen

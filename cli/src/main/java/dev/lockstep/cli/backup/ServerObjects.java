@@ -40,6 +40,14 @@ record ServerObjects(Server server, String prefix) {
         try {
             server.execute("block-dirty-bitmap-add", bitmap(node, name).put("persistent", true));
         } catch (QmpException e) {
+            // A server that fails to store the bitmap keeps it in memory.
+            if (server.nodes()
+                    .getOrDefault(node, Json.object())
+                    .path("dirty-bitmaps")
+                    .findValuesAsText("name")
+                    .contains(name)) {
+                server.execute("block-dirty-bitmap-remove", bitmap(node, name));
+            }
             server.execute("block-dirty-bitmap-add", bitmap(node, name));
             // The server's own advice is for clients of its monitor.
             notPersistent = e.description().contains("persistent=false")
