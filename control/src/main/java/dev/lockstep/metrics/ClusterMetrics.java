@@ -28,6 +28,16 @@ final class ClusterMetrics {
                 }
             }
         }
+        for (JsonNode schedule : status.path("schedules")) {
+            for (JsonNode runs : schedule.path("runs")) {
+                families.gauges(
+                        "lockstep_cluster_schedule",
+                        cluster.add("kind", schedule.at("/schedule/kind").asText())
+                                .add("type", runs.at("/subject/type").asText())
+                                .add("name", runs.at("/subject/name").asText()),
+                        runs);
+            }
+        }
     }
 
     /// Returns one message for each failed replica on the host that reports.

@@ -67,7 +67,9 @@ class ClusterCommandsIT {
         createVolumes();
         backUpFromEveryHost();
         changeVolumes();
+        useSnapshots();
         checkMetrics();
+        endSchedule();
         recoverFromTheLossOfEtcd();
         removeHost();
         replaceEtcdMember();
@@ -192,6 +194,51 @@ class ClusterCommandsIT {
         run("alpha", "volume status vm1 --wait").expectSuccess();
         run("alpha", "volume delete vm2").expectSuccess();
         assertEquals(List.of("vm1"), volumeNames("alpha"));
+    }
+
+    /// Runs the commands of `docs/snapshots.md` that need no guest.
+    private void useSnapshots() throws IOException {
+        String snapshot = "nbd+unix:///vm1@before?socket=" + directory.resolve("charlie/cluster.sock");
+        assertTrue(runGuide("lockstep snapshot create vm1@before").matches("(?s).*vm1@before .* user .*"));
+        io("alpha", "write -P 9 1M 4k");
+        Tool.succeed("io", "-r", "-f", "raw", "-c", "read -P 7 1M 1M", snapshot);
+        String exports = Tool.succeed("info", "--list", snapshot);
+        assertTrue(exports.contains("vm1@before"), exports);
+        runGuide("lockstep snapshot revert vm1@before");
+        io("charlie", "read -P 7 1M 1M");
+        assertRejected("would destroy vm1@before", run("bravo", "volume delete vm1"));
+        assertRejected("--quiesce needs --guest", run("bravo", "snapshot create --quiesce vm1@x"));
+        assertRejected("there is no guest", run("bravo", "snapshot create --guest vm1@x"));
+        assertRejected("would keep no snapshot", run("bravo", "snapshot schedule set vm1 --every 1h"));
+        assertRejected("no such volume", run("bravo", "snapshot schedule set vm0 --every 1h --keep-last 1"));
+        runGuide("lockstep snapshot delete vm1@before");
+
+        assertTrue(runGuide("lockstep snapshot schedule set").contains("volume vm1: every 1h; keep last 24, daily 7"));
+        await().atMost(TIMEOUT)
+                .until(() -> json("alpha", "snapshot schedule list")
+                        .at("/0/runs/0/lastSuccess")
+                        .isTextual());
+    }
+
+    private void endSchedule() throws IOException {
+        runGuide("lockstep snapshot schedule remove");
+        for (JsonNode snapshot : json("alpha", "snapshot list")) {
+            assertEquals("schedule", snapshot.path("owner").asText());
+            run("alpha", "snapshot delete vm1@" + snapshot.path("name").asText())
+                    .expectSuccess();
+        }
+    }
+
+    /// Runs the block of `docs/snapshots.md` that begins with a text, and returns the output of its last command.
+    private String runGuide(String start) {
+        return Guide.read("snapshots")
+                .get(start)
+                .lines()
+                .map(line -> run("bravo", line.substring("lockstep ".length()))
+                        .expectSuccess()
+                        .output())
+                .toList()
+                .getLast();
     }
 
     private void checkMetrics() throws IOException {

@@ -18,8 +18,11 @@ class ClusterDemoIT {
                 new ProcessBuilder(Lockstep.ROOT.resolve("lockstep").toString(), "demo", "cluster");
         demo.environment().put("LOCKSTEP_NO_BUILD", "1");
         String output = Peer.run(demo, Duration.ofMinutes(9)).expectSuccess().output();
-        for (String expected :
-                List.of("$ kill -9", "3 of 4 hosts online, 2 of 2 volumes healthy", "done: no request failed")) {
+        for (String expected : List.of(
+                "$ kill -9",
+                "as they were before the mistake",
+                "3 of 4 hosts online, 2 of 2 volumes healthy",
+                "done: no request failed")) {
             assertTrue(output.contains(expected), output);
         }
     }

@@ -123,6 +123,19 @@ class ClusterSystemIT {
         state().importStopped();
     }
 
+    @Test
+    @Order(30)
+    void a_quiesced_snapshot_restores_the_disks_the_firmware_state_and_the_definition() {
+        new GuestSnapshotScenarios(all(), uefi).revert();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(31)
+    void another_host_completes_the_revert_of_a_guest() {
+        new GuestSnapshotScenarios(all(), uefi).interruptRevert();
+    }
+
     private GuestOperations operations() {
         return new GuestOperations(all(), uefi);
     }

@@ -132,6 +132,11 @@ class ClusterUpgradeIT {
             assertEquals("healthy", created.path("health").asText(), created::toString);
             JsonNode _ = execute(coordinator, "volume-verify", "{\"name\": \"vm1\", \"offset\": 0}");
             JsonNode _ = execute(coordinator, "volume-delete", "{\"name\": \"vm2\"}");
+            try (Monitor monitor = new Monitor("unix:" + directory.resolve("a.mon"))) {
+                String refusal = monitor.attempt("snapshot-create", "{\"names\": [\"vm1@x\"]}")
+                        .toString();
+                assertTrue(refusal.matches(".*needs a newer release on (b, )?c;.*"), refusal);
+            }
         }
     }
 

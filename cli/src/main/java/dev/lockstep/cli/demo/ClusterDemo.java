@@ -7,8 +7,13 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -17,7 +22,7 @@ import java.util.Random;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
 
-/// Runs a cluster of four hosts through the loss of one under a client, and verifies every byte.
+/// Runs a cluster of four hosts through the loss of one under a client and through a revert, and verifies every byte.
 final class ClusterDemo {
     private static final List<String> HOSTS = List.of("alpha", "bravo", "charlie", "delta");
     private static final int SIZE_BYTES = 32 << 20;
@@ -85,10 +90,31 @@ final class ClusterDemo {
             client.finish();
             stage.print("the client has read all %d bytes back, and they are correct".formatted(model.length));
         }
+        revertMistake(spare, model);
         stage.run("volume", "verify", "vm1");
         stage.run("cluster", "status");
         stage.print(
                 "done: no request failed, no acknowledged write was lost, and every volume has all its replicas again");
+    }
+
+    private void revertMistake(String host, byte[] model) throws IOException, InterruptedException {
+        String uri;
+        try (ClusterClient cluster = connect(host)) {
+            uri = cluster.volume("vm1").export();
+        }
+        stage.run("snapshot", "create", "vm1@before");
+        stage.print("a mistake overwrites the first 8 MiB of vm1");
+        stage.run("io", "-f", "raw", "-c", "write -P 0xff 0 8M", uri);
+        stage.run("snapshot", "list");
+        stage.run("snapshot", "revert", "vm1@before");
+        ByteBuffer found = ByteBuffer.allocate(model.length);
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)))) {
+            disk.read(0, found);
+        }
+        if (!Arrays.equals(model, found.array())) {
+            throw new IOException("vm1 differs from its snapshot after the revert");
+        }
+        stage.print("all %d bytes are as they were before the mistake".formatted(model.length));
     }
 
     private void startHosts() throws IOException, InterruptedException {

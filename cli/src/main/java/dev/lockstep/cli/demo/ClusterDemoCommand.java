@@ -12,7 +12,8 @@ import picocli.CommandLine.Option;
             "Run a cluster through the loss of a host and the rebuild of its replicas.",
             "",
             "Starts etcd and four hosts on loopback addresses, in a temporary directory, and creates volumes. While a client writes on one connection, the host"
-                    + " of its volume's primary is killed. The exit status is 0 only if no request failed and all replicas contain what the client wrote.",
+                    + " of its volume's primary is killed. The exit status is 0 only if no request failed and all replicas contain what the client wrote."
+                    + " A volume is then overwritten by mistake, and reverted to a snapshot.",
             "",
             ClusterDemoCommand.NEEDS
         },

@@ -12,6 +12,8 @@ import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.snapshot.SnapshotStatus;
 import dev.lockstep.colo.PairCommands;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
@@ -117,9 +119,10 @@ final class QmpReplies {
         replies.put(
                 "cluster-status",
                 ReplyTable.describe(
-                                sample(ClusterStatus.class).without(List.of("volumes", "guests")),
+                                sample(ClusterStatus.class).without(List.of("volumes", "guests", "schedules")),
                                 List.of(ClusterStatus.class))
                         + "| `volumes` | [object] | Each as the reply of [`volume-adopt`](#volume-adopt). |\n"
+                        + "| `schedules` | [object] | Each as an element of the reply of [`schedule-list`](#schedule-list). |\n"
                         + "| `guests` | [object] | Each as the reply of [`guest-migrate`](#guest-migrate). |\n");
         replies.put(
                 "cluster-recover",
@@ -132,6 +135,14 @@ final class QmpReplies {
                 "Reply: `name`, `uuid`, `xml` and `host` (str), `volumes` and `localDisks` ([str]), `stopped` (bool) and `restartAfterSeconds` (int).\n");
         replies.put("guest-import-check", "Reply: `uuid` and `socket` (str).\n");
         add.accept("cluster-shutdown cluster-cancel-shutdown volume-clone guest-clone", "");
+        add.accept("snapshot-delete snapshot-revert schedule-remove", "");
+        add.accept(
+                "snapshot-create snapshot-list",
+                ReplyTable.describe(Json.array().add(sample(SnapshotStatus.class)), List.of(SnapshotStatus.class)));
+        replies.put(
+                "schedule-list",
+                ReplyTable.describe(Json.array().add(sample(ScheduleStatus.class)), List.of(ScheduleStatus.class)));
+        replies.put("snapshot-schedule", "Reply: as an element of the reply of [`schedule-list`](#schedule-list).\n");
         replies.put("cluster-stop", "Reply: an object with a member (str) for each host.\n");
         replies.put("guest-resize", "Reply: `message` (str).\n");
         replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");

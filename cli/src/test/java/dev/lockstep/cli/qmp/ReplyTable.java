@@ -1,6 +1,9 @@
 package dev.lockstep.cli.qmp;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.backup.Retention;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -55,6 +58,11 @@ final class ReplyTable {
     static Object sample(Type type) {
         if (type instanceof ParameterizedType list) {
             return List.of(sample(list.getActualTypeArguments()[0]));
+        }
+        if (type.equals(Schedule.class)) {
+            // Its constructor rejects empty values.
+            return new Schedule(
+                    "kind", Target.ALL, 1, new Schedule.Keep(new Retention(0, 0, 0, 0, 0), "UTC"), Map.of());
         }
         Class<?> plain = (Class<?>) type;
         if (plain.isEnum()) {
@@ -157,7 +165,7 @@ final class ReplyTable {
     private static String source(Class<?> type) {
         String file = "src/main/java/" + type.getName().replace('.', '/') + ".java";
         try {
-            return Files.readString(Stream.of("block-core", "colo", "repagent", "cluster")
+            return Files.readString(Stream.of("block-core", "backup", "colo", "repagent", "cluster")
                     .map(module -> Path.of("..", module, file))
                     .filter(Files::exists)
                     .findFirst()

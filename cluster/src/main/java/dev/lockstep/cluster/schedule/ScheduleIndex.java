@@ -75,8 +75,12 @@ public final class ScheduleIndex {
         return catalog.records(SCHEDULES, Schedule.class).values();
     }
 
+    /// Returns all tasks, beginning with the one whose last success is oldest, so that none starves.
     List<Task> tasks() {
-        return schedules().stream().flatMap(it -> tasks(it).stream()).toList();
+        return schedules().stream()
+                .flatMap(it -> tasks(it).stream())
+                .sorted(Comparator.comparingLong(it -> runs(it).successMs()))
+                .toList();
     }
 
     /// Returns nothing if the schedule's target does not exist.

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
 import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -60,8 +61,11 @@ public record Copies(ClusterView view, Map<String, Map<String, Holdings>> report
 
     /// Returns the snapshots of a volume of which the chosen hosts have fewer copies than a number.
     public List<Snapshot> fewerThan(int count, VolumeRecord volume, Predicate<String> chosen) {
+        Collection<Holdings> reported = holdings(volume.id()).values();
         return new SnapshotIndex(view.catalog())
                 .of(volume).stream()
+                        .filter(it -> reported.stream()
+                                .noneMatch(there -> there.deleted().contains(it.id())))
                         .filter(it -> holders(it).stream().filter(chosen).count() < count)
                         .toList();
     }

@@ -17,6 +17,7 @@ import java.util.Comparator;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
@@ -80,6 +81,14 @@ public record SnapshotIndex(Catalog catalog) {
     VolumeRecord requireVolume(Snapshot snapshot) throws IOException {
         return volumeOf(snapshot)
                 .orElseThrow(() -> new IOException("the snapshot %s has been deleted".formatted(snapshot.fullName())));
+    }
+
+    /// Returns the IDs of a volume's deleted snapshots that still have a tombstone.
+    Set<String> deleted(VolumeRecord volume) {
+        String prefix = DELETED + volume.id() + "/";
+        return catalog.entries(prefix).keySet().stream()
+                .map(key -> key.substring(prefix.length()))
+                .collect(Collectors.toSet());
     }
 
     boolean isComplete(String key) {

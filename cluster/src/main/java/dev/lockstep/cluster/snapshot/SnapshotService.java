@@ -101,6 +101,7 @@ public final class SnapshotService implements Snapshots, AutoCloseable {
                         new Holdings(
                                 replica.map(SnapshotService::usedBytes).orElse(null),
                                 exported,
+                                new SnapshotIndex(host.store().view().catalog()).deleted(volume),
                                 replica.flatMap(ReplicaSnapshots::error).orElse(null)));
             }
         }
