@@ -1,11 +1,14 @@
 package dev.lockstep.cluster.service;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.snapshot.Copies;
 import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
@@ -73,7 +76,36 @@ record SnapshotPeers(LocalHost host, NodeHost nodes, Peers peers) implements Sna
 
     @Override
     public Connection connect(String other) throws IOException, InterruptedException {
-        return peers.connect(HostCommands.find(store().view(), other), Peers.TIMEOUT);
+        ClusterView view = store().view();
+        Peers.Connection connection = peers.connect(HostCommands.find(view, other), Peers.TIMEOUT);
+        return other.equals(name()) || !view.online().containsKey(other)
+                ? connection
+                : new Watched(connection, Thread.startVirtualThread(() -> closeWhenLost(other, connection)));
+    }
+
+    /// A host that loses its power does not close its connections, and a revert has no time limit of its own.
+    private void closeWhenLost(String other, Connection connection) {
+        try {
+            if (store().await(view -> !view.online().containsKey(other), Loop.UNTIL_WOKEN)) {
+                connection.close();
+            }
+        } catch (InterruptedException _) {
+            // The connection has been closed.
+        }
+    }
+
+    private record Watched(Connection connection, Thread watcher) implements Connection {
+        @Override
+        public JsonNode execute(String command, ObjectNode arguments, Duration timeout)
+                throws IOException, InterruptedException {
+            return connection.execute(command, arguments, timeout);
+        }
+
+        @Override
+        public void close() {
+            watcher.interrupt();
+            connection.close();
+        }
     }
 
     @Override

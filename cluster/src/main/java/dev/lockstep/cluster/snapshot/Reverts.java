@@ -151,7 +151,12 @@ final class Reverts implements AutoCloseable {
                 host.awaitServing(volume);
                 return;
             } catch (IOException e) {
-                if (!storedTarget(host.store().refresh(), volume).equals(Optional.of(snapshot.id()))) {
+                ClusterView view = host.store().refresh();
+                if (!primary(view, volume).equals(primary)) {
+                    // The new primary may or may not have completed it, and a repetition is harmless.
+                    continue;
+                }
+                if (!storedTarget(view, volume).equals(Optional.of(snapshot.id()))) {
                     throw e;
                 }
                 if (!host.store()

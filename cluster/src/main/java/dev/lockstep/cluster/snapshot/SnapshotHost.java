@@ -45,7 +45,7 @@ public interface SnapshotHost {
     /// Returns etcd's present state, or the last one if etcd is unavailable.
     ClusterView newestView() throws InterruptedException;
 
-    /// Connects to a host, which may be this one.
+    /// Connects to a host, which may be this one. The connection ends if that host loses its lease.
     Connection connect(String host) throws IOException, InterruptedException;
 
     /// Asks the chosen hosts which snapshots they have.

@@ -1,0 +1,96 @@
+package dev.lockstep.cluster.schedule;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.backup.Retention;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.Definition;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import org.junit.jupiter.api.Test;
+
+class ScheduleIndexTest {
+    private static final long HOUR_MS = 3_600_000;
+    private static final String RUNS = "schedule-runs/snapshot/volume/data";
+
+    private final CatalogEdit edit = new CatalogEdit().put("guest-volumes/disk", "vm1");
+
+    private Schedule schedule(Target target) {
+        Schedule schedule = new Schedule(
+                "snapshot", target, 3600, new Schedule.Keep(new Retention(1, 0, 0, 0, 0), "UTC"), Map.of());
+        edit.put(ScheduleIndex.key("snapshot", target), schedule);
+        return schedule;
+    }
+
+    private ScheduleIndex index(String... online) {
+        for (String host : List.of("a", "b")) {
+            edit.put(new HostRecord(host, "", host + ":1", host + ":2", 0, HostRecord.Mode.ACTIVE));
+        }
+        for (String volume : List.of("disk", "data", "log")) {
+            edit.put(new VolumeRecord(volume, "id-" + volume, 512, 2, List.of("a", "b"), Set.of(), null, null));
+        }
+        Map<String, Presence> leases = new HashMap<>();
+        List.of(online).forEach(host -> leases.put(host, new Presence(1, null, Set.of(), 0)));
+        return new ScheduleIndex(
+                new ClusterView(Catalog.EMPTY.with(edit), leases, Map.of(), Map.of(), null),
+                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)));
+    }
+
+    private static RunRecord claimed(long startMs) {
+        return RunRecord.never("id-data").claimed(new RunRecord.Claim("a", "token", startMs));
+    }
+
+    @Test
+    void all_covers_guests_and_other_volumes_that_have_no_schedule_of_their_own() {
+        Schedule all = schedule(Target.ALL);
+        Schedule _ = schedule(Target.volume("log"));
+        assertEquals(
+                List.of(Target.guest("vm1"), Target.volume("data")),
+                index().tasks(all).stream().map(ScheduleIndex.Task::subject).toList());
+    }
+
+    @Test
+    void a_claim_ends_with_its_lease_and_hosts_take_turns_after_a_failure() {
+        Schedule schedule = schedule(Target.volume("data"));
+        ScheduleIndex.Task task = index().tasks(schedule).getFirst();
+        edit.put(RUNS, claimed(1));
+        assertEquals(Optional.of("a"), index("a", "b").claimant(task));
+        assertEquals(Optional.empty(), index("b").claimant(task));
+        assertEquals(Optional.of("b"), index("b").runner(task));
+        assertEquals(Optional.of("a"), index("a", "b").runner(task));
+        edit.put(RUNS, claimed(1).failed(2, "full"));
+        assertEquals(Optional.of("b"), index("a", "b").runner(task));
+    }
+
+    @Test
+    void runs_do_not_drift_and_a_clock_that_was_ahead_does_not_suspend_them() {
+        assertEquals(6 * HOUR_MS, claimed(1).succeeded(5 * HOUR_MS + 7).dueMs(HOUR_MS, 5 * HOUR_MS + 9));
+        assertEquals(HOUR_MS, claimed(1).succeeded(900 * HOUR_MS).dueMs(HOUR_MS, HOUR_MS));
+    }
+
+    @Test
+    void failed_and_overdue_runs_and_a_missing_target_need_attention() {
+        Schedule schedule = schedule(Target.volume("data"));
+        RunRecord good = claimed(HOUR_MS).succeeded(HOUR_MS);
+        edit.put(RUNS, good);
+        assertEquals(List.of(), index().status(schedule, 3 * HOUR_MS).notes());
+        assertNote("is overdue (last success: 1970-01-01T01:00:00Z)", schedule, 3 * HOUR_MS + 1);
+        edit.put(RUNS, good.failed(2 * HOUR_MS, "the pool is full"));
+        assertNote("the pool is full", schedule, 2 * HOUR_MS);
+        assertNote("does not exist", schedule(Target.guest("gone")), 0);
+    }
+
+    private void assertNote(String text, Schedule schedule, long nowMs) {
+        List<String> notes = index().status(schedule, nowMs).notes();
+        assertTrue(notes.size() == 1 && notes.getFirst().contains(text), notes::toString);
+    }
+}

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.schedule;
+
+import org.jspecify.annotations.NullMarked;
