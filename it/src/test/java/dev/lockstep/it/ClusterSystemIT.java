@@ -242,7 +242,7 @@ class ClusterSystemIT {
 
     @Test
     @Order(104)
-    void a_partitioned_instance_keeps_running_and_cannot_write() {
+    void a_partitioned_instance_cannot_write_and_is_not_resumed() {
         Host deposed = guestHost();
         int boots = counters(deposed).boots();
         // Without its helper, the host cannot destroy the instance, which therefore reaches the storage again.
@@ -277,8 +277,44 @@ class ClusterSystemIT {
     }
 
     @Test
+    @Order(106)
+    void an_incomplete_shutdown_of_the_cluster_is_reported_and_cancelled() {
+        Host host = guestHost();
+        CounterGuest before = counters(host);
+        host.run("systemctl stop lockstep-guest.socket");
+        Peer.Result late = host.attempt("lockstep cluster shutdown --timeout 0");
+        assertEquals(1, late.exit());
+        assertTrue(late.errors().contains("vm1 is still running"), late.errors());
+        assertRejected(host, "start vm1", "the cluster is shutting down");
+        host.run("systemctl start lockstep-guest.socket");
+        host.eventually("lockstep guest list | grep -E '^vm1 +stopped'");
+        host.run("lockstep cluster shutdown --cancel");
+        assertRunsOn(host, before.boots() + 1);
+        assertEquals(before.shutdowns() + 1, counters(host).shutdowns());
+    }
+
+    @Test
     @SoakOnly
     @Order(107)
+    void the_guest_is_restarted_if_writes_were_discarded_while_its_service_was_stopped() {
+        Host host = guestHost();
+        Host outdated = othersThan(host).getFirst();
+        int boots = counters(host).boots();
+        outdated.run("systemctl stop lockstep@cluster");
+        assertWrites(host, boots);
+        List<Host> current = List.of(host, othersThan(host).getLast());
+        current.forEach(each -> each.run("systemctl stop lockstep@cluster"));
+        outdated.run("systemctl start lockstep@cluster");
+        outdated.eventually("lockstep volume recover vm1 --force --from " + outdated.name());
+        current.forEach(each -> each.run("systemctl start lockstep@cluster"));
+        host.eventually("lockstep guest list | grep 'restarted because a volume had lost some of its writes'");
+        awaitHealthy(host);
+        assertRunsOn(guestHost(), boots + 1);
+    }
+
+    @Test
+    @SoakOnly
+    @Order(108)
     void the_guest_starts_after_a_reboot_of_its_host_and_after_a_power_failure() throws Exception {
         Host host = guestHost();
         CounterGuest before = counters(host);
@@ -294,7 +330,7 @@ class ClusterSystemIT {
     }
 
     @Test
-    @Order(108)
+    @Order(109)
     void bad_requests_are_rejected() throws IOException {
         Host host = guestHost();
         String volume = DISK;
@@ -327,7 +363,7 @@ class ClusterSystemIT {
     }
 
     @Test
-    @Order(109)
+    @Order(110)
     void a_removed_guest_releases_its_volume() {
         Host host = guestHost();
         Host other = othersThan(host).getFirst();
@@ -341,7 +377,7 @@ class ClusterSystemIT {
 
     @Test
     @SoakOnly
-    @Order(110)
+    @Order(111)
     void a_reinstalled_host_replaces_its_etcd_member() {
         Host alpha = hosts.get("alpha");
         Host charlie = hosts.get("charlie");

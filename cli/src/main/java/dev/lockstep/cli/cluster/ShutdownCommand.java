@@ -12,6 +12,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.function.Predicate;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -33,6 +34,9 @@ import picocli.CommandLine.Option;
         })
 final class ShutdownCommand extends ClientCommand {
     private static final Duration POWER_OFF_TIMEOUT = Duration.ofMinutes(1);
+
+    /// Allows for brief clients, such as the copy of a guest's firmware state.
+    private static final Duration CLIENT_TIMEOUT = Duration.ofSeconds(5);
 
     @Option(
             names = "--timeout",
@@ -58,7 +62,7 @@ final class ShutdownCommand extends ClientCommand {
             print(client.execute("cluster-cancel-shutdown", Json.object()), "The guests may start again.");
             return;
         }
-        requireNoClients(client.status(), volume -> volume.guest() == null, "");
+        requireNoClients(client, volume -> volume.guest() == null, "");
         JsonNode _ = client.execute("cluster-shutdown", Json.object());
         List<String> running = awaitGuests(client, timeout);
         if (!running.isEmpty() && force) {
@@ -74,20 +78,25 @@ final class ShutdownCommand extends ClientCommand {
                             timeout.toSeconds(),
                             remedy));
         }
-        requireNoClients(client.status(), _ -> true, remedy);
+        requireNoClients(client, _ -> true, remedy);
         printProgress("stopping the volumes");
         report(client.execute("cluster-stop", Json.object()));
     }
 
-    private void requireNoClients(ClusterStatus status, Predicate<VolumeStatus> chosen, String remedy)
-            throws IOException {
-        for (VolumeStatus volume : status.volumes()) {
-            if (volume.clients() > 0 && chosen.test(volume) && !force) {
-                throw new IOException(
-                        "cannot shut down the cluster: the volume %s has clients. Disconnect them, or pass --force%s"
-                                .formatted(volume.name(), remedy));
+    private void requireNoClients(ClusterClient client, Predicate<VolumeStatus> chosen, String remedy)
+            throws IOException, InterruptedException {
+        long deadline = System.nanoTime() + CLIENT_TIMEOUT.toNanos();
+        await(() -> {
+            Optional<String> used = client.status().volumes().stream()
+                    .filter(volume -> volume.clients() > 0 && chosen.test(volume) && !force)
+                    .map(volume -> "the volume %s has clients".formatted(volume.name()))
+                    .findFirst();
+            if (used.isPresent() && System.nanoTime() - deadline >= 0) {
+                throw new IOException("cannot shut down the cluster: %s. Disconnect them, or pass --force%s"
+                        .formatted(used.get(), remedy));
             }
-        }
+            return used.orElse("");
+        });
     }
 
     /// Waits until the guests of the online hosts are off, and returns those that are not.

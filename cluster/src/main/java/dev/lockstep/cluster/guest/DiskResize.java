@@ -41,7 +41,7 @@ final class DiskResize {
                         "Notifies the guest that uses a volume of the volume's size, and returns a `message`.",
                         Resize.class,
                         this::resize),
-                Command.action(ON_HOST, "Runs `guest-resize` on the guest's host.", Resize.class, this::resizeHere));
+                new Command<>(ON_HOST, "Runs `guest-resize` on the guest's host.", Resize.class, this::resizeHere));
     }
 
     private Guest user(ClusterView view, String volume) throws IOException {
@@ -56,24 +56,25 @@ final class DiskResize {
             return message("the guest %s sees the new size when it starts".formatted(guest.name()));
         }
         try {
+            if (!view.online().containsKey(guest.host())) {
+                throw new IOException("its host %s is offline; wait until the guest runs".formatted(guest.host()));
+            }
             if (!Feature.GUEST_CONTROL.isOn(view, guest.host())) {
                 throw new IOException("its host %s runs an earlier release; upgrade it".formatted(guest.host()));
             }
-            JsonNode _ = host.monitors().execute(guest.host(), ON_HOST, RecordJson.tree(request), TIMEOUT);
+            return host.monitors().execute(guest.host(), ON_HOST, RecordJson.tree(request), TIMEOUT);
         } catch (IOException e) {
             throw new QmpException(("the volume %s has grown, but the guest %s still has the old size: %s. Then repeat"
                             + " this command, or stop and start the guest")
                     .formatted(request.volume(), guest.name(), e.getMessage()));
         }
-        return message("the guest %s sees the new size; grow the partition and the file system inside it"
-                .formatted(guest.name()));
     }
 
     private static JsonNode message(String text) {
         return Json.object().put("message", text);
     }
 
-    private void resizeHere(Resize request) throws IOException, InterruptedException {
+    private JsonNode resizeHere(Resize request) throws IOException, InterruptedException {
         String volume = request.volume();
         Guest guest = user(catalog.current(), volume);
         if (guest.phase() != Guest.Phase.RUNNING || !guest.host().equals(host.name())) {
@@ -84,19 +85,30 @@ final class DiskResize {
                     "%s does not serve that size yet; see `lockstep volume status`".formatted(host.name()));
         }
         String disk = LibvirtHelper.SYSTEM.nbdDisk(guest.definition(), volume);
-        if (disk.isEmpty()) {
-            return;
+        if (!disk.isEmpty()) {
+            resizeNbd(guest, request, disk.matches("(?s).*<reconnect delay=.[1-9].*"));
         }
-        if (disk.matches("(?s).*<reconnect delay=.[1-9].*")) {
-            host.volumes().disconnectOutdated(volume);
-            LibvirtHelper.SYSTEM.resize(guest.definition(), volume, request.size());
-            return;
+        return message(
+                disk.isEmpty() || disk.matches("(?s).*<target [^>]*bus=.virtio.*")
+                        ? "the guest %s sees the new size; grow the partition and the file system inside it"
+                                .formatted(guest.name())
+                        : ("QEMU has the new size. Inside the guest %s, rescan the disk (on Linux: echo 1"
+                                        + " >/sys/block/sdX/device/rescan), and grow the partition and the file system")
+                                .formatted(guest.name()));
+    }
+
+    private void resizeNbd(Guest guest, Resize request, boolean reconnects) throws IOException {
+        if (reconnects) {
+            host.volumes().disconnectOutdated(request.volume());
         }
         try {
-            LibvirtHelper.SYSTEM.resize(guest.definition(), volume, request.size());
+            LibvirtHelper.SYSTEM.resize(guest.definition(), request.volume(), request.size());
         } catch (IOException e) {
             throw new IOException(
-                    "its disk has no <reconnect>, so run `lockstep guest migrate %s`".formatted(guest.name()), e);
+                    reconnects
+                            ? "libvirt has failed (%s); correct that".formatted(e.getMessage())
+                            : "its disk has no <reconnect>, so run `lockstep guest migrate %s`".formatted(guest.name()),
+                    e);
         }
     }
 }
