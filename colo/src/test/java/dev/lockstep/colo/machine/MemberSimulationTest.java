@@ -21,7 +21,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 
-/// Simulates volumes of two, three and five members under random faults. [MemberInvariants] has the safety rules.
+/// Simulates volumes of two, three and five members under random faults. [MemberInvariants] has the safety rules,
+/// and [SimulatedSnapshots] and [SimulatedReverts] those for snapshots.
 ///
 /// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history of a test and prints it.
 class MemberSimulationTest {
@@ -30,7 +31,7 @@ class MemberSimulationTest {
     private static final int PAIR_HISTORIES = Rounds.of("lockstep.histories", 100_000);
 
     /// A history has about 1,500 steps of the state machine. The pair's tests take about 100 for each of its histories.
-    private static final int HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 12);
+    private static final int HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 15);
 
     /// The number of histories for each kind of single fault.
     private static final int FAULT_HISTORIES = Math.ceilDiv(PAIR_HISTORIES, 5_000);
