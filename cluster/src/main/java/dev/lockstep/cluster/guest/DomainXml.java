@@ -264,7 +264,7 @@ public final class DomainXml {
             needs.add("interface " + (source.get("network").isEmpty() ? source.get("bridge") + source.get("dev") : ""));
         }
         needs.add(domain.get("type").equals("kvm") ? "file /dev/kvm" : "file ");
-        needs.add("machine " + domain.get("os/type", "machine"));
+
         needs.add(tpmVersion().isPresent() ? "program swtpm" : "program ");
         needs.add("secret " + domain.get("devices/tpm/backend/encryption", "secret"));
         needs.removeIf(it -> it.endsWith(" ") || it.chars().anyMatch(Character::isISOControl));

@@ -186,6 +186,8 @@ final class GuestAgent implements AutoCloseable {
                 if (guest.hasInstance() && guest.host().equals(host.name()) && next.phase() == Guest.Phase.STARTING) {
                     // The restart may go to another host.
                     state.sync(guest.name());
+                } else if (guest.hasInstance() && next.phase() == Guest.Phase.OFF) {
+                    state.trySaveFirmware(guest.name());
                 }
                 yield next;
             }

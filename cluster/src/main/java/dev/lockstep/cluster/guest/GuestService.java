@@ -301,7 +301,7 @@ public final class GuestService implements AutoCloseable {
     }
 
     /// Records that this host's guests outlast its service, so that no other host restarts them while this one has
-    /// power. It follows [#close], and returns within 10 s.
+    /// power, and saves their last firmware changes. It follows [#close], and returns within 10 s.
     public void leaveGuestsRunning() throws InterruptedException {
         if (!catalog.store().view().isCurrent()) {
             return;
@@ -309,6 +309,10 @@ public final class GuestService implements AutoCloseable {
         ExecutorService calls = Executors.newVirtualThreadPerTaskExecutor();
         try {
             for (Guest guest : ownInstances()) {
+                var _ = calls.submit(() -> {
+                    state.trySaveFirmware(guest.name());
+                    return guest;
+                });
                 calls.execute(() -> {
                     try {
                         agent.leaveRunning(guest);

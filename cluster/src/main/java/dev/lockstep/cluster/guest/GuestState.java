@@ -282,6 +282,15 @@ final class GuestState {
         }
     }
 
+    /// Runs [#saveFirmware] for a guest or a service that is stopping, and logs a failure.
+    void trySaveFirmware(String name) throws InterruptedException {
+        try {
+            saveFirmware(name);
+        } catch (IOException e) {
+            LOG.warn("{}: only this host may have its last firmware changes: {}", name, e.getMessage());
+        }
+    }
+
     /// Copies a domain's firmware files into their volumes. Returns whether this host has the state of a TPM.
     ///
     /// @param nvramFile empty if the domain uses the volume itself

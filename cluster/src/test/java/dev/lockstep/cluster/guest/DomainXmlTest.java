@@ -119,14 +119,7 @@ class DomainXmlTest {
         String optional = FILE.formatted("<readonly/>").replace("'/a'", "'/b' startupPolicy='optional'");
         String networks = "<interface><source network='lan'/></interface><interface><source bridge='br0'/></interface>";
         assertEquals(
-                Set.of(
-                        "file /a",
-                        "file /CODE.fd",
-                        "file /dev/kvm",
-                        "network lan",
-                        "interface br0",
-                        "machine q35",
-                        "program swtpm"),
+                Set.of("file /a", "file /CODE.fd", "file /dev/kvm", "network lan", "interface br0", "program swtpm"),
                 imported(FILE.formatted("<readonly/>") + optional + networks).needs());
     }
 

@@ -1,0 +1,60 @@
+package dev.lockstep.cluster.guest;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Presence;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import org.junit.jupiter.api.Test;
+
+/// A guest that runs on the host `a`, beside `b` and `c`.
+class ObstaclesTest {
+    private static final Set<String> HOSTS = Set.of("a", "b", "c");
+
+    private final Guest guest =
+            Guest.added(new Definition("vm", "", "", 0, Set.of("v"), 30), "a").running();
+    private final CatalogEdit records = new CatalogEdit();
+
+    private Obstacles obstacles(Set<String> online) {
+        Map<String, Presence> presences = new HashMap<>();
+        online.forEach(name -> presences.put(name, new Presence(0, null, Set.of(), 0)));
+        HOSTS.forEach(
+                name -> records.put(new HostRecord(name, "", name + ":1", name + ":2", 0, HostRecord.Mode.ACTIVE)));
+        return Obstacles.of(new ClusterView(Catalog.EMPTY.with(records), presences, Map.of(), Map.of(), null), guest);
+    }
+
+    @Test
+    void a_host_without_a_report_or_with_an_invalid_one_may_take_the_guest() {
+        records.put("guest-hosts/b", "{").put("guest-state/vm", "[]");
+        assertEquals(new Obstacles(Map.of(), List.of()), obstacles(HOSTS));
+    }
+
+    @Test
+    void a_host_without_libvirt_needs_attention_only_if_no_other_remains() {
+        records.put("guest-hosts/b", new Readiness(false, Map.of(), Map.of()));
+        assertEquals(new Obstacles(Map.of("b", "b has no working libvirt"), List.of()), obstacles(HOSTS));
+        assertEquals("", obstacles(HOSTS).against(null, HOSTS));
+
+        records.put("guest-hosts/c", new Readiness(true, Map.of("vm", List.of("the network lan")), Map.of()));
+        String lack = "c cannot start it, because it lacks the network lan";
+        assertEquals(lack, obstacles(HOSTS).notes().getFirst());
+        assertTrue(obstacles(HOSTS).notes().getLast().startsWith("no other host can start it"));
+        assertEquals("b has no working libvirt; " + lack, obstacles(HOSTS).against(null, HOSTS));
+    }
+
+    @Test
+    void an_unprotected_guest_stays_on_its_host_even_if_that_is_lost() {
+        records.put("guest-state/vm", new LocalState("a", true, true, List.of("vdb"), List.of(), "", false, List.of()));
+        assertTrue(obstacles(HOSTS).notes().getFirst().endsWith("Run `lockstep guest import` there"));
+        Obstacles lost = obstacles(Set.of("b", "c"));
+        assertEquals(Set.of("b", "c"), lost.hosts().keySet());
+        assertTrue(lost.notes().getFirst().endsWith("--discard-local`"));
+    }
+}
