@@ -2,11 +2,8 @@ package dev.lockstep.it;
 
 import static dev.lockstep.it.TestCluster.assertRejected;
 import static dev.lockstep.it.TestSnapshots.MIB;
-import static dev.lockstep.it.TestSnapshots.TIMEOUT;
-import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -18,6 +15,7 @@ import java.nio.ByteBuffer;
 import java.nio.channels.FileChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ExecutorService;
@@ -43,7 +41,7 @@ class ClusterClonesIT {
     }
 
     @Test
-    void aCloneBecomesIndependentOfItsSnapshot() throws Exception {
+    void a_clone_becomes_independent_of_its_snapshot() throws Exception {
         try (TestCluster cluster = new TestCluster(directory, "alpha", "bravo", "charlie")) {
             TestSnapshots alpha = TestSnapshots.on(cluster, "alpha");
             VolumeStatus _ = alpha.client().create("base", LARGE_BYTES, 2);
@@ -85,11 +83,11 @@ class ClusterClonesIT {
     }
 
     @Test
-    void aCloneWaitsForItsSnapshotThroughRestartsAndALostMap() throws Exception {
+    void a_clone_waits_for_its_snapshot_through_crashes_and_a_lost_map() throws Exception {
         try (TestCluster cluster = new TestCluster(directory, "delta");
                 ExecutorService background = Executors.newVirtualThreadPerTaskExecutor()) {
             TestSnapshots delta = TestSnapshots.on(cluster, "delta");
-            VolumeStatus base = delta.client().create("base", 4L * MIB, 1);
+            VolumeStatus _ = delta.client().create("base", 4L * MIB, 1);
             delta.fill("base", 1, 2, 3, 4);
             var _ = delta.create("base@gold");
             for (String host : List.of("alpha", "bravo", "charlie")) {
@@ -121,19 +119,15 @@ class ClusterClonesIT {
             });
             var _ = cluster.start("delta");
             read.get();
+            cluster.on("alpha").setReplaceAfter(Duration.ofSeconds(5));
 
             VolumeStatus _ = cluster.awaitVolume("bravo", "vm1", VolumeStatus::settled);
-            assertTrue(Files.exists(replica(cluster, "delta", base)));
+
             TestSnapshots bravo = TestSnapshots.on(cluster, "bravo");
             bravo.delete("base@gold");
             bravo.fill("vm1", 6, 6);
             bravo.assertFilled("vm1@early", 5, 2, 3, 4);
-            await().atMost(TIMEOUT)
-                    .until(() -> bravo.client()
-                                    .verify("vm1", 0, false)
-                                    .path("differingBytes")
-                                    .asLong(-1)
-                            == 0);
+            assertEquals(Json.array(), bravo.client().verify("vm1", 0, false).get("differing"));
         }
     }
 }

@@ -178,6 +178,27 @@ class ClusterSystemIT {
     }
 
     @Test
+    @Order(60)
+    void a_clone_has_the_disks_and_the_firmware_state_of_its_snapshot() {
+        new GuestBackupScenarios(all(), uefi).startClone();
+    }
+
+    @Test
+    @Order(61)
+    void a_scheduled_backup_brings_the_guest_back_on_a_new_cluster() {
+        GuestBackupScenarios backups = new GuestBackupScenarios(all(), uefi);
+        backups.backUpAcrossFailover();
+        backups.restoreOnNewCluster();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(62)
+    void a_forced_restore_replaces_the_guest() {
+        new GuestBackupScenarios(all(), uefi).restoreOverGuest();
+    }
+
+    @Test
     @Order(100)
     void a_domain_on_a_new_volume_is_added_and_migrated() throws IOException {
         operations().removeGuests();
@@ -395,7 +416,7 @@ class ClusterSystemIT {
         alpha.eventually("lockstep volume create later 1M");
     }
 
-    private static String joinCommand(String output) {
+    static String joinCommand(String output) {
         return output.lines()
                 .filter(line -> line.strip().startsWith("lockstep cluster join "))
                 .findFirst()

@@ -57,14 +57,13 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
         assertTrue(rejected.errors().contains("it is kept apart from vm1"), rejected::toString);
     }
 
-    /// Removes both guests, their domains and their volumes.
+    /// Removes the guest, its domains and its volumes.
     void removeGuests() {
         Host host = host();
-        for (String name : List.of(guest.name(), VPN)) {
-            host.run("lockstep guest stop --force %1$s; lockstep guest remove %1$s".formatted(name));
-            hosts.forEach(each -> each.run("! virsh domuuid %1$s || virsh undefine --keep-nvram %1$s".formatted(name)));
-        }
-        host.run("for volume in vpn vm1-{vda,vdb,nvram,tpm}; do lockstep volume delete $volume; done");
+        host.run("lockstep guest stop --force %1$s; lockstep guest remove %1$s".formatted(guest.name()));
+        hosts.forEach(
+                each -> each.run("! virsh domuuid %1$s || virsh undefine --keep-nvram %1$s".formatted(guest.name())));
+        host.run("for volume in vm1-{vda,vdb,nvram,tpm}; do lockstep volume delete $volume; done");
     }
 
     /// Runs `cluster shutdown`, and starts the services again. It needs [#addRival].

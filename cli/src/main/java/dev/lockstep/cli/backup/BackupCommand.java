@@ -6,6 +6,7 @@ import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.backup.Verifier;
+import dev.lockstep.cli.cluster.BackupScheduleCommand;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -25,6 +26,7 @@ import picocli.CommandLine.Parameters;
         subcommands = {
             BackupCommand.Init.class,
             RunCommand.class,
+            BackupScheduleCommand.class,
             BackupCommand.ListBackups.class,
             BackupCommand.Verify.class,
             BackupCommand.Prune.class,
@@ -44,7 +46,8 @@ import picocli.CommandLine.Parameters;
 public final class BackupCommand implements Callable<Integer> {
     @Override
     public Integer call() {
-        throw new UsageError("a subcommand is required: init, run, list, verify, prune, pin, unpin, restore or serve");
+        throw new UsageError(
+                "a subcommand is required: init, run, schedule, list, verify, prune, pin, unpin, restore or serve");
     }
 
     @Command(
@@ -74,6 +77,12 @@ public final class BackupCommand implements Callable<Integer> {
         void execute() throws IOException {
             Manifest manifest = Repository.readManifest(location());
             System.out.print(json ? Json.text(BackupList.json(manifest)) + "\n" : BackupList.table(manifest));
+            for (String kind : json ? List.<String>of() : List.of("guests", "volumes")) {
+                for (String name : location().child(kind).children()) {
+                    System.out.println(
+                            "A cluster's backups are in --repo " + location().child(kind + "/" + name));
+                }
+            }
         }
     }
 

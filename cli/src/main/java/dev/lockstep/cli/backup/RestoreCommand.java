@@ -1,17 +1,29 @@
 package dev.lockstep.cli.backup;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Restorer;
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.backup.ClusterRestore;
+import dev.lockstep.cluster.backup.Destination;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Objects;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
 
@@ -22,11 +34,14 @@ import picocli.CommandLine.Parameters;
             "",
             "Examples:",
             "  lockstep backup restore --repo /backups/vm1 --at 2026-03-01T14:30 --disk vda vda.raw",
-            "  lockstep backup restore --repo s3://backups/vm1 nbd://host/vm1"
+            "  lockstep backup restore --repo s3://backups/vm1 nbd://host/vm1",
+            "  lockstep backup restore --repo s3://backups/site1 --guest vm1"
         },
         description =
-                "Check a backup's checksums, and write one of its disks to a file, a block device or an NBD export.")
+                "Check a backup's checksums, and write one of its disks to a file, a block device, an NBD export or a volume; or restore a whole guest.")
 final class RestoreCommand extends RepositoryCommand.WithKey {
+    private static final int START_SECONDS = 120;
+
     @Option(names = "--at", paramLabel = "ID|TIME", description = BackupList.AT_HELP)
     private @Nullable String at;
 
@@ -42,16 +57,88 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
     @Option(
             names = "--force",
             description =
-                    "Overwrite a file or device that exists, or an export that is not all zeroes. Its contents are lost.")
+                    "Overwrite a file, device, volume or guest that exists, or an export that is not all zeroes. Its contents are lost.")
     private boolean force;
 
-    @Parameters(paramLabel = "TARGET", description = "The file, block device or NBD URI to write.")
-    @SuppressWarnings("NullAway.Init")
-    private String target;
+    @Parameters(arity = "0..1", paramLabel = "TARGET", description = "The file, block device or NBD URI to write.")
+    private @Nullable String target;
+
+    @Option(
+            names = "--volume",
+            paramLabel = "NAME",
+            description = "Instead of TARGET, restore the disk as this volume of the cluster.")
+    private @Nullable String volume;
+
+    @Option(
+            names = "--guest",
+            paramLabel = "NAME",
+            description =
+                    "Instead of TARGET, restore a guest with all its volumes into the cluster, and start it. Under another name it gets a new UUID and new MAC addresses.")
+    private @Nullable String guest;
+
+    @Option(names = "--no-start", description = "Leave the restored guest stopped.")
+    private boolean noStart;
+
+    @Mixin
+    private ClusterOption cluster = new ClusterOption();
 
     @Override
     void execute() throws IOException, InterruptedException {
-        NbdUri uri = uri();
+        if (Stream.of(target, volume, guest).filter(Objects::nonNull).count() != 1) {
+            throw new UsageError("pass one of TARGET, --volume and --guest");
+        }
+        if (target == null && format != null) {
+            throw new UsageError("--target-format needs a TARGET");
+        }
+        if (guest == null ? noStart : name != null) {
+            throw new UsageError(
+                    noStart && guest == null
+                            ? "--no-start needs --guest"
+                            : "--guest restores all disks; leave out --disk");
+        }
+        if (target != null) {
+            restoreTo(target);
+        } else {
+            restoreIntoCluster(Target.of(volume, guest));
+        }
+    }
+
+    private void restoreIntoCluster(Target subject) throws IOException, InterruptedException {
+        // The location of a schedule has a repository for each volume and guest.
+        Location own = Destination.of(location(), subject);
+        Location location = Repository.exists(own) ? own : location();
+        try (Repository repository = Repository.open(location, Repository.Access.READ, key());
+                ClusterClient client = cluster.client()) {
+            Manifest.Backup backup;
+            try {
+                if (repository.manifest().backups().isEmpty()) {
+                    throw new IOException("%s has no backup of it; see `lockstep backup list`".formatted(location));
+                }
+                backup = BackupList.select(repository.manifest(), at, name);
+                ClusterRestore restore = new ClusterRestore(client, repository, backup, force, System.err::println);
+                if (guest == null) {
+                    restore.volume(BackupList.disk(backup, name), subject.name());
+                } else {
+                    restore.guest(guest);
+                }
+            } catch (IOException e) {
+                throw new IOException("cannot restore %s: %s".formatted(subject, Failure.sentence(e)), e);
+            }
+            System.out.printf("restored %s from backup %s of %s%n", subject, backup.id(), backup.localTime());
+            if (guest != null && !noStart) {
+                JsonNode status = client.execute(
+                        "guest-start", Json.object().put("name", guest).put("timeout", START_SECONDS));
+                System.out.printf(
+                        "%s: %s on %s%n",
+                        guest,
+                        status.path("state").asText(),
+                        status.path("host").asText());
+            }
+        }
+    }
+
+    private void restoreTo(String target) throws IOException, InterruptedException {
+        NbdUri uri = uri(target);
         if (uri == null && Files.exists(Path.of(target)) && !force) {
             throw new IOException("cannot restore to %s: it exists. Pass --force to overwrite it".formatted(target));
         }
@@ -72,7 +159,7 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
     }
 
     /// Returns the target as a URI, or null if it is a path.
-    private @Nullable NbdUri uri() {
+    private @Nullable NbdUri uri(String target) {
         if (!target.matches("(?s)[A-Za-z][A-Za-z0-9+]*://.*")) {
             return null;
         }

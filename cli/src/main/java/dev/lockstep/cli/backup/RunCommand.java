@@ -59,7 +59,7 @@ final class RunCommand extends RepositoryCommand.WithKey {
     @Option(
             names = "--skip-secondary",
             description =
-                    "On the secondary of a pair, do nothing and exit with status 0, so that both hosts can have the same timer.")
+                    "On the secondary of a pair, do nothing and exit with status 0, so that both hosts can have the same timer. A --volume is backed up from any host.")
     private boolean skipSecondary;
 
     @Option(
@@ -107,11 +107,6 @@ final class RunCommand extends RepositoryCommand.WithKey {
     @Override
     void execute() throws IOException, InterruptedException {
         Address source = monitor.volumePrimary();
-        if (skipSecondary && !source.equals(monitor.address())) {
-            throw new IOException(
-                    "no backup was taken: --skip-secondary would skip the volume, whose primary is at %s and can move at any time. Leave out --skip-secondary"
-                            .formatted(source));
-        }
         BackupRun.Request request = request(source);
         try (Server server = new QmpConnection(
                 source, (address, listener) -> monitor.connect(address, MonitorOption.CONNECT_TIMEOUT, listener))) {

@@ -1,7 +1,6 @@
 package dev.lockstep.cli.cluster;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -61,12 +60,9 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
             name = "list",
             description = "List the schedules, with the last success and the last error of each.",
             footer = {"", "Example:", "  lockstep snapshot schedule list"})
-    static final class ListAll extends ClientCommand {
-        @Override
-        void run(ClusterClient client) throws IOException, InterruptedException {
-            JsonNode all = SnapshotCommand.execute(
-                    client, "schedule-list", Json.object().put("kind", KIND));
-            print(all, ScheduleText.of(RecordJson.readAll(all, ScheduleStatus.class)));
+    static final class ListAll extends ScheduleCommands.Listing {
+        ListAll() {
+            super(KIND);
         }
     }
 
@@ -74,15 +70,9 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
             name = "remove",
             description = "Remove a schedule. Its snapshots are kept.",
             footer = {"", "Example:", "  lockstep snapshot schedule remove vm1"})
-    static final class Remove extends ClientCommand {
-        @Mixin
-        private ScheduleOptions.TargetOptions target = new ScheduleOptions.TargetOptions();
-
-        @Override
-        void run(ClusterClient client) throws IOException, InterruptedException {
-            ObjectNode arguments = target.arguments().put("kind", KIND);
-            JsonNode _ = SnapshotCommand.execute(client, "schedule-remove", arguments);
-            print(Json.object().set("removed", arguments), "Removed the schedule. Its snapshots are kept.");
+    static final class Remove extends ScheduleCommands.Removal {
+        Remove() {
+            super(KIND);
         }
     }
 }

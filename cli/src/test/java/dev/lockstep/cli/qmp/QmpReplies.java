@@ -142,7 +142,10 @@ final class QmpReplies {
         replies.put(
                 "schedule-list",
                 ReplyTable.describe(Json.array().add(sample(ScheduleStatus.class)), List.of(ScheduleStatus.class)));
-        replies.put("snapshot-schedule", "Reply: as an element of the reply of [`schedule-list`](#schedule-list).\n");
+        add.accept(
+                "snapshot-schedule backup-schedule",
+                "Reply: as an element of the reply of [`schedule-list`](#schedule-list).\n");
+        replies.put("schedule-run", "Reply: a list of `type` and `name` (str).\n");
         replies.put("cluster-stop", "Reply: an object with a member (str) for each host.\n");
         replies.put("guest-resize", "Reply: `message` (str).\n");
         replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");

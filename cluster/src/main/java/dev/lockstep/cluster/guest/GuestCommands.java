@@ -63,6 +63,12 @@ final class GuestCommands {
                     otherwise = "30")
             long restartAfter,
 
+            @Argument(
+                    value =
+                            "Whether to replace the definition of a stopped guest instead, and discard its saved memory.",
+                    otherwise = "false")
+            boolean replace,
+
             @Argument(value = TIMEOUT, otherwise = "0") long timeout) {}
 
     private record ImportCheck(
@@ -214,7 +220,11 @@ final class GuestCommands {
         if (!state.parse(request.xml()).name().equals(request.name())) {
             throw new IOException("its XML has another name");
         }
-        definitions().add(request.xml(), request.start(), checkRestartAfter(request.restartAfter()));
+        if (request.replace()) {
+            definitions().replace(request.name(), request.xml());
+        } else {
+            definitions().add(request.xml(), request.start(), checkRestartAfter(request.restartAfter()));
+        }
         return awaitRequested(request.name(), request.timeout());
     }
 

@@ -12,6 +12,7 @@ import org.jspecify.annotations.Nullable;
 /// @param errorMs when the last failed run ended
 /// @param error the cause of that failure; null if there has been none
 /// @param failures the failed runs since the last success
+/// @param requests how many runs have been requested out of turn and have not ended
 record RunRecord(
         String subjectId,
         long firstMs,
@@ -19,7 +20,8 @@ record RunRecord(
         long successMs,
         long errorMs,
         @Nullable String error,
-        int failures) {
+        int failures,
+        int requests) {
     private static final long RETRY_MIN_MS = 2000;
     private static final long RETRY_MAX_MS = 3_600_000;
     private static final int DOUBLINGS_MAX = 20;
@@ -31,7 +33,8 @@ record RunRecord(
     private static final long OVERDUE_GRACE_MS = 60_000;
 
     /// @param token random; it distinguishes the runs of a host
-    record Claim(String host, String token, long startMs) {
+    /// @param requests the requests that it serves, which were made before it began
+    record Claim(String host, String token, long startMs, int requests) {
         Claim {
             Objects.requireNonNull(host);
             Objects.requireNonNull(token);
@@ -43,13 +46,13 @@ record RunRecord(
     }
 
     static RunRecord never(String subjectId) {
-        return new RunRecord(subjectId, 0, null, 0, 0, null, 0);
+        return new RunRecord(subjectId, 0, null, 0, 0, null, 0, 0);
     }
 
     /// Returns when the next run is due. Failed runs are repeated with a growing delay.
     long dueMs(long intervalMs, long nowMs) {
         // A time in the future comes from a wrong clock, and must not suspend the schedule.
-        if (Math.max(successMs, failures > 0 ? errorMs : 0) > nowMs + SKEW_MS) {
+        if (requests > 0 || Math.max(successMs, failures > 0 ? errorMs : 0) > nowMs + SKEW_MS) {
             return nowMs;
         }
         if (failures > 0) {
@@ -67,15 +70,30 @@ record RunRecord(
 
     RunRecord claimed(Claim next) {
         return new RunRecord(
-                subjectId, firstMs == 0 ? next.startMs() : firstMs, next, successMs, errorMs, error, failures);
+                subjectId,
+                firstMs == 0 ? next.startMs() : firstMs,
+                next,
+                successMs,
+                errorMs,
+                error,
+                failures,
+                requests);
+    }
+
+    RunRecord requested() {
+        return new RunRecord(subjectId, firstMs, claim, successMs, errorMs, error, failures, requests + 1);
+    }
+
+    private int laterRequests() {
+        return claim == null ? requests : requests - claim.requests();
     }
 
     RunRecord succeeded(long startMs) {
-        return new RunRecord(subjectId, firstMs, null, startMs, errorMs, error, 0);
+        return new RunRecord(subjectId, firstMs, null, startMs, errorMs, error, 0, laterRequests());
     }
 
     RunRecord failed(long nowMs, String cause) {
         String shown = cause.substring(0, Math.min(cause.length(), ERROR_CHARS_MAX));
-        return new RunRecord(subjectId, firstMs, null, successMs, nowMs, shown, failures + 1);
+        return new RunRecord(subjectId, firstMs, null, successMs, nowMs, shown, failures + 1, laterRequests());
     }
 }

@@ -15,10 +15,10 @@ record ScheduleCommands(CatalogStore store, Scheduler scheduler) {
     private record Listing(
             @Argument("`snapshot` or `backup`.") String kind) {}
 
-    private record Remove(
+    private record Selection(
             @Argument("`snapshot` or `backup`.") String kind,
 
-            @Argument("The volume. Without it and `guest`, the schedule for all is removed.") @Nullable
+            @Argument("The volume. Without it and `guest`, all volumes and guests are meant.") @Nullable
             String volume,
 
             @Argument("The guest.") @Nullable String guest) {}
@@ -35,8 +35,24 @@ record ScheduleCommands(CatalogStore store, Scheduler scheduler) {
                                             .map(RecordJson::tree)
                                             .toList());
                         }),
+                new Command<>(
+                        "schedule-run",
+                        "Makes scheduled runs due now, and returns their volumes and guests.",
+                        Selection.class,
+                        it -> {
+                            Target target = Target.of(it.volume(), it.guest());
+                            try {
+                                return Json.array()
+                                        .addAll(scheduler.request(it.kind(), target).stream()
+                                                .map(RecordJson::tree)
+                                                .toList());
+                            } catch (IOException e) {
+                                throw new IOException(
+                                        "cannot run the %s of %s: %s".formatted(it.kind(), target, e.getMessage()), e);
+                            }
+                        }),
                 Command.action(
-                        "schedule-remove", "Removes a schedule, and keeps what it has made.", Remove.class, it -> {
+                        "schedule-remove", "Removes a schedule, and keeps what it has made.", Selection.class, it -> {
                             Target target = Target.of(it.volume(), it.guest());
                             try {
                                 scheduler.remove(it.kind(), target);

@@ -186,6 +186,7 @@ public final class ScheduleIndex {
                 runs.error(),
                 runs.failures(),
                 format(runs.dueMs(task.intervalMs(), nowMs)),
+                runs.requests() > 0,
                 runs.isOverdue(task.intervalMs(), nowMs));
     }
 

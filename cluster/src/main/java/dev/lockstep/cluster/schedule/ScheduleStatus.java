@@ -17,6 +17,7 @@ public record ScheduleStatus(Schedule schedule, List<Runs> runs, List<String> no
     /// @param successAgeSeconds the time since then
     /// @param lastError the cause of the last failure, even if a run has succeeded since
     /// @param failures the failed runs since the last success
+    /// @param requested whether a run that was requested out of turn has yet to end
     /// @param overdue whether two intervals have passed without a success
     public record Runs(
             Target subject,
@@ -27,5 +28,6 @@ public record ScheduleStatus(Schedule schedule, List<Runs> runs, List<String> no
             @Nullable String lastError,
             int failures,
             String next,
+            boolean requested,
             boolean overdue) {}
 }

@@ -66,7 +66,12 @@ public final class Scheduler implements AutoCloseable {
                 job.run(task.schedule(), task.subject());
                 error = null;
             } catch (IOException | InterruptedException | RuntimeException e) {
-                error = "on %s: %s".formatted(host, Objects.requireNonNullElse(e.getMessage(), e.toString()));
+                error = "on %s: %s"
+                        .formatted(
+                                host,
+                                e instanceof InterruptedException
+                                        ? "it was interrupted"
+                                        : Objects.requireNonNullElse(e.getMessage(), e.toString()));
                 LOG.warn(
                         "the scheduled {} of {} has failed {}",
                         task.schedule().kind(),
@@ -128,16 +133,39 @@ public final class Scheduler implements AutoCloseable {
     /// @throws IOException if the target does not exist, or a host is not upgraded
     public void put(Schedule schedule) throws IOException, InterruptedException {
         ClusterView _ = store.update(view -> {
-            Optional<String> obstacle = Feature.SCHEDULES.obstacle(view);
-            if (obstacle.isPresent()) {
-                throw new IOException(obstacle.get());
-            }
-            Target.Type type = schedule.target().type();
-            if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
-                throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));
-            }
+            check(view, schedule);
             return new CatalogEdit().put(ScheduleIndex.key(schedule.kind(), schedule.target()), schedule);
         });
+    }
+
+    /// Rejects a schedule as [#put] does, without I/O.
+    public void check(ClusterView view, Schedule schedule) throws IOException {
+        Optional<String> obstacle = Feature.SCHEDULES.obstacle(view);
+        if (obstacle.isPresent()) {
+            throw new IOException(obstacle.get());
+        }
+        Target.Type type = schedule.target().type();
+        if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
+            throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));
+        }
+    }
+
+    /// Makes the next runs of a kind due now, and returns their volumes and guests.
+    ///
+    /// @param target with [Target#ALL], those of all schedules
+    List<Target> request(String kind, Target target) throws IOException, InterruptedException {
+        List<Task> tasks = index(store.refresh()).tasks().stream()
+                .filter(it -> it.schedule().kind().equals(kind)
+                        && (target.equals(Target.ALL) || it.subject().equals(target)))
+                .toList();
+        if (tasks.isEmpty()) {
+            throw new IOException("no schedule covers it; see `lockstep %s schedule list`".formatted(kind));
+        }
+        for (Task task : tasks) {
+            ClusterView _ = store.update(view ->
+                    new CatalogEdit().put(task.key(), index(view).runs(task).requested()));
+        }
+        return tasks.stream().map(Task::subject).toList();
     }
 
     /// Removes a schedule. A run that is under way is interrupted.
@@ -221,12 +249,20 @@ public final class Scheduler implements AutoCloseable {
     }
 
     private void begin(String key) throws IOException, InterruptedException {
-        RunRecord.Claim claim = new RunRecord.Claim(host, Names.randomId(), clock.millis());
+        RunRecord.Claim claim = new RunRecord.Claim(
+                host,
+                Names.randomId(),
+                clock.millis(),
+                store.view()
+                        .catalog()
+                        .record(key, RunRecord.class)
+                        .map(RunRecord::requests)
+                        .orElse(0));
         ScheduleIndex after = index(store.update(view -> {
             ScheduleIndex index = index(view);
             CatalogEdit edit = new CatalogEdit();
             find(index, key)
-                    .filter(it -> isDueHere(index, it))
+                    .filter(it -> isDueHere(index, it) && index.runs(it).requests() >= claim.requests())
                     .ifPresent(it -> edit.put(key, index.runs(it).claimed(claim)));
             return edit;
         }));

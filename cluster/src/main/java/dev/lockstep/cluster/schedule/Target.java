@@ -32,7 +32,7 @@ public record Target(Type type, String name) {
     }
 
     /// Returns the target of a command: a volume, a guest, or else [#ALL].
-    static Target of(@Nullable String volume, @Nullable String guest) {
+    public static Target of(@Nullable String volume, @Nullable String guest) {
         if (volume != null && guest != null) {
             throw new IllegalArgumentException("a schedule applies to a volume or to a guest, not to both");
         }

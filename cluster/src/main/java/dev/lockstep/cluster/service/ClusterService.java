@@ -2,6 +2,7 @@ package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.backup.BackupService;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -48,6 +49,7 @@ public final class ClusterService implements AutoCloseable {
     private final Scheduler scheduler;
     private final SnapshotPeers snapshotPeers;
     private final SnapshotService snapshots;
+    private final BackupService backups;
 
     private ClusterService(LocalHost host, NodeHost nodes) {
         this.host = host;
@@ -73,6 +75,8 @@ public final class ClusterService implements AutoCloseable {
         scheduler = new Scheduler(config.name(), host.store(), guests::definitions);
         snapshotPeers = new SnapshotPeers(host, nodes, peers);
         snapshots = new SnapshotService(snapshotPeers, guests, scheduler);
+        backups = new BackupService(
+                snapshotPeers, snapshots, scheduler, config.pool().resolve("backup-destinations"));
     }
 
     /// Starts the service, and returns when it listens.
@@ -113,6 +117,7 @@ public final class ClusterService implements AutoCloseable {
         register(guests.commands());
         register(snapshots.commands());
         register(scheduler.commands());
+        register(backups.commands());
         register(List.of(snapshotPeers.command()));
         register(List.of(stopGate.command()));
         register(shutdown.commands());
@@ -132,6 +137,7 @@ public final class ClusterService implements AutoCloseable {
         guests.start();
         shutdown.start();
         snapshots.start();
+        backups.start();
         scheduler.start();
     }
 
@@ -180,6 +186,7 @@ public final class ClusterService implements AutoCloseable {
     private void stopDeciding() {
         control.close();
         scheduler.close();
+        backups.close();
         snapshots.close();
         guests.close();
         shutdown.close();

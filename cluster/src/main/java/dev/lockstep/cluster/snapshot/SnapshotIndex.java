@@ -77,8 +77,10 @@ public record SnapshotIndex(Catalog catalog) {
                 .filter(it -> it.id().equals(snapshot.volumeId()) && isComplete(snapshot.key()));
     }
 
-    /// @throws IOException if the snapshot or its volume has been deleted
-    VolumeRecord requireVolume(Snapshot snapshot) throws IOException {
+    /// Returns the volume of a snapshot.
+    ///
+    /// @throws IOException if either has been deleted
+    public VolumeRecord requireVolume(Snapshot snapshot) throws IOException {
         return volumeOf(snapshot)
                 .orElseThrow(() -> new IOException("the snapshot %s has been deleted".formatted(snapshot.fullName())));
     }

@@ -156,10 +156,7 @@ public final class SnapshotService implements Snapshots, AutoCloseable {
             guests.service().sync(request.guest());
         }
         Definition definition = guests.definition(host.store().view(), request.guest());
-        // A backup without some disks is better than none, and the guest's status names them.
-        if (request.owner() != Snapshot.Owner.BACKUP) {
-            guests.requireNoLocalDisks(host.store().view(), request.guest());
-        }
+        guests.requireNoLocalDisks(host.store().view(), request.guest());
         return new GroupCreation(
                         host,
                         cleaner,

@@ -46,7 +46,7 @@ class ScheduleIndexTest {
     }
 
     private static RunRecord claimed(long startMs) {
-        return RunRecord.never("id-data").claimed(new RunRecord.Claim("a", "token", startMs));
+        return RunRecord.never("id-data").claimed(new RunRecord.Claim("a", "token", startMs, 0));
     }
 
     @Test

@@ -1,0 +1,182 @@
+package dev.lockstep.cli.cluster;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.EncryptionKey;
+import dev.lockstep.backup.Location;
+import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.block.text.TextFile;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.backup.BackupService;
+import dev.lockstep.cluster.backup.Destination;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.schedule.Target;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.Base64;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+
+/// `lockstep backup schedule`.
+///
+/// @hidden
+@Command(
+        name = "schedule",
+        description = "Let a cluster back up its volumes and guests at an interval.",
+        subcommands = {
+            BackupScheduleCommand.Configure.class,
+            BackupScheduleCommand.ListAll.class,
+            BackupScheduleCommand.RunNow.class,
+            BackupScheduleCommand.Remove.class
+        },
+        footer = {
+            "",
+            "Example:",
+            "  lockstep backup schedule set --all --repo s3://backups/site1 --every 1d --keep-daily 7"
+        })
+public final class BackupScheduleCommand implements Callable<Integer> {
+    @Override
+    public Integer call() {
+        throw new UsageError("a command is required: set, list, run or remove");
+    }
+
+    @Command(
+            name = "set",
+            description = {
+                "Add the schedule of a volume, a guest or all of them, or replace it.",
+                "",
+                "Each gets a repository of its own, guests/NAME or volumes/NAME below --repo. Each run removes the backups that no --keep option selects."
+            },
+            footer = {
+                "",
+                "Example:",
+                "  lockstep backup schedule set --guest vm1 --repo /backups --every 6h --keep-last 8"
+            })
+    static final class Configure extends ClientCommand {
+        @Mixin
+        private ScheduleOptions schedule = new ScheduleOptions();
+
+        @Option(
+                names = "--repo",
+                required = true,
+                paramLabel = "LOCATION",
+                description =
+                        "A directory that all hosts share, or s3://BUCKET/PREFIX. All hosts receive this command's AWS_* settings.")
+        private String repo = "";
+
+        @Option(
+                names = "--key-file",
+                paramLabel = "FILE",
+                description =
+                        "Encrypt the backups under this key, which all hosts receive. Keep a copy outside the cluster.")
+        private @Nullable Path keyFile;
+
+        @Option(names = "--compress", description = "Compress the images with zstd.")
+        private boolean compress;
+
+        @Option(names = "--quiesce", description = "Freeze the file systems of guests through their guest agent.")
+        private boolean quiesce;
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            JsonNode status = SnapshotCommand.execute(
+                    client,
+                    "backup-schedule",
+                    Json.object()
+                            .put("destination", RecordJson.text(destination()))
+                            .put("compress", compress)
+                            .put("quiesce", quiesce)
+                            .set("schedule", schedule.arguments()));
+            print(status, ScheduleText.of(RecordJson.read(status, ScheduleStatus.class)));
+        }
+
+        private Destination destination() throws IOException {
+            S3Settings s3 = Location.isS3(repo) ? S3Settings.fromEnvironment(System.getenv()) : null;
+            Location location = Location.parse(repo, s3);
+            String key = null;
+            if (keyFile != null) {
+                EncryptionKey _ = new EncryptionKey(keyFile);
+                key = Base64.getEncoder().encodeToString(TextFile.bytes(keyFile, TextFile.BYTES_MAX));
+            }
+            return new Destination(
+                    s3 == null ? Path.of(repo).toAbsolutePath().normalize().toString() : location.toString(), s3, key);
+        }
+    }
+
+    @Command(
+            name = "list",
+            description = "List the schedules, with the last good backup and the last error of each volume and guest.",
+            footer = {"", "Example:", "  lockstep backup schedule list"})
+    static final class ListAll extends ScheduleCommands.Listing {
+        ListAll() {
+            super(BackupService.KIND);
+        }
+    }
+
+    @Command(
+            name = "run",
+            description = "Take the next scheduled backup of a volume, a guest or all of them now, and wait for it.",
+            footer = {"", "Example:", "  lockstep backup schedule run --guest vm1"})
+    static final class RunNow extends ClientCommand {
+        @Mixin
+        private ScheduleOptions.TargetOptions target = new ScheduleOptions.TargetOptions();
+
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            ObjectNode arguments = target.arguments().put("kind", BackupService.KIND);
+            List<Target> subjects =
+                    RecordJson.readAll(SnapshotCommand.execute(client, "schedule-run", arguments), Target.class);
+            await(() -> runs(client, subjects).stream()
+                    .filter(ScheduleStatus.Runs::requested)
+                    .map(it -> it.subject()
+                            + (it.runningOn() == null ? " waits" : " is being backed up on " + it.runningOn()))
+                    .findFirst()
+                    .orElse(""));
+            List<ScheduleStatus.Runs> ended = runs(client, subjects);
+            List<String> failures = ended.stream()
+                    .filter(it -> it.failures() > 0)
+                    .map(it -> "cannot back up %s: %s".formatted(it.subject(), it.lastError()))
+                    .toList();
+            if (!failures.isEmpty()) {
+                throw new IOException(String.join("\n", failures));
+            }
+            if (ended.size() < subjects.size()) {
+                throw new IOException("cannot complete the backups: a schedule or its target was removed meanwhile");
+            }
+            print(
+                    Json.array().addAll(ended.stream().map(RecordJson::tree).toList()),
+                    ended.stream()
+                            .map(it -> "Backed up %s.".formatted(it.subject()))
+                            .collect(Collectors.joining("\n")));
+        }
+
+        private static List<ScheduleStatus.Runs> runs(ClusterClient client, List<Target> subjects)
+                throws IOException, InterruptedException {
+            return RecordJson.readAll(
+                            client.execute("schedule-list", Json.object().put("kind", BackupService.KIND)),
+                            ScheduleStatus.class)
+                    .stream()
+                    .flatMap(it -> it.runs().stream())
+                    .filter(it -> subjects.contains(it.subject()))
+                    .toList();
+        }
+    }
+
+    @Command(
+            name = "remove",
+            description = "Remove a schedule. Its backups are kept.",
+            footer = {"", "Example:", "  lockstep backup schedule remove --guest vm1"})
+    static final class Remove extends ScheduleCommands.Removal {
+        Remove() {
+            super(BackupService.KIND);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+package dev.lockstep.cluster.backup;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.Location;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.loop.Loop;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.schedule.Scheduler;
+import dev.lockstep.cluster.schedule.Target;
+import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.SnapshotHost;
+import dev.lockstep.cluster.snapshot.Snapshots;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Collectors;
+
+/// The backup schedules on one host: their commands, their runs, and the removal of what a schedule leaves.
+/// Thread-safe.
+///
+/// @hidden
+public final class BackupService implements AutoCloseable {
+    /// The kind of these schedules.
+    public static final String KIND = "backup";
+
+    private static final String PREPARE = "x-host-backup-prepare";
+    private static final int PARALLEL_RUNS = 2;
+    private static final Duration PREPARE_TIMEOUT = Duration.ofSeconds(60);
+    private static final Duration INTERVAL = Duration.ofSeconds(10);
+
+    private record SetSchedule(
+            @Argument("What is backed up, when, and what is kept.")
+            ScheduleRequest schedule,
+
+            @Argument("JSON text with `repo`, and optionally `s3` and `key`. It is not stored in etcd.")
+            String destination,
+
+            @Argument(value = "Compress the images.", otherwise = "false")
+            boolean compress,
+
+            @Argument(value = "Freeze the file systems of guests.", otherwise = "false")
+            boolean quiesce) {}
+
+    private record Prepare(
+            @Argument("The destination's ID.") String id,
+            @Argument("As for `backup-schedule`.") String destination,
+
+            @Argument("The ID of the repository that must be there.")
+            String repository) {}
+
+    private record Fetch(@Argument("The destination's ID.") String id) {}
+
+    private final SnapshotHost host;
+    private final Snapshots snapshots;
+    private final Scheduler scheduler;
+    private final Destinations destinations;
+    private final Loop loop = new Loop("backups", this::tidy);
+
+    /// @param secrets the directory for the schedules' keys and credentials
+    public BackupService(SnapshotHost host, Snapshots snapshots, Scheduler scheduler, Path secrets) {
+        this.host = host;
+        this.snapshots = snapshots;
+        this.scheduler = scheduler;
+        destinations = new Destinations(host, secrets);
+        scheduler.register(KIND, PARALLEL_RUNS, new BackupJob(host, snapshots, destinations));
+    }
+
+    public void start() {
+        loop.start();
+    }
+
+    public List<Command<?>> commands() {
+        return List.of(
+                new Command<>(
+                        "backup-schedule",
+                        "Adds or replaces a schedule of backups, if every online host can write to the repository.",
+                        SetSchedule.class,
+                        it -> {
+                            try {
+                                return RecordJson.tree(setSchedule(it));
+                            } catch (IOException | IllegalArgumentException e) {
+                                throw new IOException("cannot schedule the backups: " + e.getMessage(), e);
+                            }
+                        }),
+                Command.action(PREPARE, "Checks and keeps the destination of backups.", Prepare.class, this::prepare),
+                new Command<>(
+                        Destinations.FETCH,
+                        "Returns the destination of backups, with its secrets.",
+                        Fetch.class,
+                        it -> RecordJson.tree(destinations
+                                .find(it.id())
+                                .orElseThrow(() -> new IOException("this host does not have it")))));
+    }
+
+    private ScheduleStatus setSchedule(SetSchedule request) throws IOException, InterruptedException {
+        host.requireMember();
+        Destination destination = parse(request.destination());
+        String id = Names.randomId();
+        Schedule schedule = request.schedule().toSchedule(KIND, settings(request, destination, id));
+        if (schedule.keep().retention().keepsNothing()) {
+            throw new IOException("it would keep no backup; pass a --keep option with 1 or more");
+        }
+        if (request.quiesce() && schedule.target().type() == Target.Type.VOLUME) {
+            throw new IOException("--quiesce needs --guest or --all");
+        }
+        if (request.compress() && destination.key() != null) {
+            throw new IOException("qcow2 cannot compress an encrypted image; pass either --compress or --key-file");
+        }
+        ClusterView view = host.store().refresh();
+        scheduler.check(view, schedule);
+        var _ = destination.encryptionKey();
+        Location root = destination.root();
+        ObjectNode arguments = Json.object().put("id", id).put("destination", request.destination());
+        try (Repository repository = Repository.open(root, Repository.Access.CREATE, null)) {
+            arguments.put("repository", repository.manifest().repository());
+        } catch (IOException e) {
+            throw unusable(host.name(), destination, e);
+        }
+        for (String other : view.online().keySet()) {
+            try (SnapshotHost.Connection connection = host.connect(other)) {
+                JsonNode _ = connection.execute(PREPARE, arguments, PREPARE_TIMEOUT);
+            } catch (IOException e) {
+                throw unusable(other, destination, e);
+            }
+        }
+        scheduler.put(schedule);
+        return scheduler.status(host.store().view(), schedule);
+    }
+
+    private static Map<String, String> settings(SetSchedule request, Destination destination, String id) {
+        Map<String, String> settings =
+                new HashMap<>(Map.of(BackupJob.REPO, destination.repo(), BackupJob.DESTINATION, id));
+        Map.of(
+                        BackupJob.ENCRYPT, destination.key() != null,
+                        BackupJob.COMPRESS, request.compress(),
+                        BackupJob.QUIESCE, request.quiesce())
+                .forEach((option, given) -> settings.compute(option, (_, _) -> given ? "true" : null));
+        return settings;
+    }
+
+    private static IOException unusable(String host, Destination destination, IOException cause) {
+        String remedy = Location.isS3(destination.repo())
+                ? ""
+                : ". Every host must mount the same file system there, writable by the user lockstep."
+                        + " Outside /var/lib/lockstep, add ReadWritePaths=PATH with `systemctl edit lockstep@cluster`";
+        return new IOException("on %s: %s%s".formatted(host, cause.getMessage(), remedy), cause);
+    }
+
+    private static Destination parse(String text) throws IOException {
+        try {
+            return RecordJson.parse(text, Destination.class);
+        } catch (IOException _) {
+            // The parser's message could quote a secret.
+            throw new IOException("the argument 'destination' is invalid");
+        }
+    }
+
+    private void prepare(Prepare request) throws IOException {
+        Destination destination = parse(request.destination());
+        try (Repository repository = Repository.open(destination.root(), Repository.Access.WRITE, null)) {
+            if (!repository.manifest().repository().equals(request.repository())) {
+                throw new IOException("%s is another repository there".formatted(destination.repo()));
+            }
+        }
+        destinations.put(request.id(), destination);
+    }
+
+    /// Fetches the destinations while another host still has them, and deletes what no schedule needs.
+    private Duration tidy() throws IOException, InterruptedException {
+        ClusterView view = host.store().view();
+        if (!view.isCurrent() || !host.isMember(view)) {
+            return INTERVAL;
+        }
+        List<ScheduleStatus> schedules = scheduler.status(view).stream()
+                .filter(it -> it.schedule().kind().equals(KIND))
+                .toList();
+        if (view.planner().equals(Optional.of(host.name()))) {
+            Set<Target> covered = schedules.stream()
+                    .flatMap(it -> it.runs().stream())
+                    .map(ScheduleStatus.Runs::subject)
+                    .collect(Collectors.toSet());
+            for (Snapshot snapshot : BackupJob.unpinned(view)) {
+                if (!covered.contains(BackupJob.subjectOf(snapshot))) {
+                    snapshots.delete(List.of(snapshot));
+                }
+            }
+        }
+        Set<String> ids = schedules.stream()
+                .map(it -> it.schedule().settings().getOrDefault(BackupJob.DESTINATION, ""))
+                .collect(Collectors.toSet());
+        destinations.retain(ids);
+        for (String id : ids) {
+            Destination _ = destinations.get(id);
+        }
+        return INTERVAL;
+    }
+
+    @Override
+    public void close() {
+        loop.stop();
+    }
+}

@@ -1,0 +1,67 @@
+package dev.lockstep.cluster.backup;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import dev.lockstep.backup.EncryptionKey;
+import dev.lockstep.backup.Location;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.cluster.schedule.Target;
+import java.io.IOException;
+import java.net.URLEncoder;
+import java.util.Base64;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/// Where a schedule's backups go, with the secrets that this needs. It never enters the catalog or a log.
+///
+///     manifest.json    an empty repository, which shows that the file system is mounted
+///     guests/NAME/     the repository of a guest
+///     volumes/NAME/    the repository of a volume
+///
+/// @param repo an absolute path, or `s3://BUCKET/PREFIX`
+/// @param key the contents of the key file in Base64; null if the backups are not encrypted
+///
+/// @hidden
+public record Destination(
+        String repo, @Nullable S3Settings s3, @Nullable String key) {
+    public Destination {
+        Objects.requireNonNull(repo);
+    }
+
+    /// Returns the repository of a volume or a guest below the location of a schedule.
+    public static Location of(Location root, Target subject) throws IOException {
+        String name = URLEncoder.encode(subject.name(), UTF_8).replaceFirst("^\\.", "%2E");
+        return root.child(subject.type() + "s/" + name);
+    }
+
+    Location root() throws IOException {
+        if (!Location.isS3(repo) && !repo.startsWith("/")) {
+            throw new IOException("the repository %s needs an absolute path".formatted(repo));
+        }
+        return Location.parse(repo, s3);
+    }
+
+    /// Opens the repository of a volume or a guest for a backup and for pruning, and creates it if necessary.
+    Repository open(Target subject) throws IOException {
+        if (!Repository.exists(root())) {
+            throw new IOException(
+                    "%s has no manifest.json; mount its file system, or set the schedule again".formatted(repo));
+        }
+        Location location = of(root(), subject);
+        if (!Repository.exists(location)) {
+            Repository.open(location, Repository.Access.CREATE, null).close();
+        }
+        return Repository.open(location, Repository.Access.PRUNE, encryptionKey());
+    }
+
+    @Nullable
+    EncryptionKey encryptionKey() throws IOException {
+        return key == null ? null : new EncryptionKey(Base64.getDecoder().decode(key), "of the schedule");
+    }
+
+    @Override
+    public String toString() {
+        return repo;
+    }
+}

@@ -1,0 +1,141 @@
+package dev.lockstep.cluster.backup;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.IoPool;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.snapshot.SnapshotHost;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// This host's copies of the schedules' [Destination]s. Thread-safe.
+///
+/// A schedule names its destination by a random ID, so that etcd and its snapshots hold no secret. Each host
+/// keeps a file that only the service can read, and fetches a missing one from another host.
+final class Destinations {
+    static final String FETCH = "x-host-backup-destination";
+
+    /// A destination is stored before its schedule, and is not obsolete in between.
+    private static final Duration UNUSED_MIN = Duration.ofMinutes(10);
+
+    private static final Duration TIMEOUT = Duration.ofSeconds(10);
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private final SnapshotHost host;
+    private final Path directory;
+    private final IoPool calls = new IoPool();
+    private final Map<String, Destination> known = new ConcurrentHashMap<>();
+
+    /// @param directory is created when it is needed
+    Destinations(SnapshotHost host, Path directory) {
+        this.host = host;
+        this.directory = directory;
+    }
+
+    /// Returns a destination, from another host if necessary.
+    Destination get(String id) throws IOException, InterruptedException {
+        Optional<Destination> local = find(id);
+        if (local.isPresent()) {
+            return local.get();
+        }
+        for (String other : host.store().view().online().keySet()) {
+            Destination fetched;
+            try (SnapshotHost.Connection connection = host.connect(other)) {
+                fetched = RecordJson.read(
+                        connection.execute(FETCH, Json.object().put("id", id), TIMEOUT), Destination.class);
+            } catch (IOException e) {
+                LOG.debug("{} did not return a backup's destination: {}", other, e.getMessage());
+                continue;
+            }
+            put(id, fetched);
+            return fetched;
+        }
+        throw new IOException("no online host has the repository's key and credentials; set the schedule again");
+    }
+
+    /// Returns this host's copy; empty if it has none, or cannot read it.
+    Optional<Destination> find(String id) {
+        Names.checkLabel("destination ID", id);
+        try {
+            if (!known.containsKey(id)) {
+                String text = onPool(() -> Files.readString(directory.resolve(id)));
+                known.put(id, RecordJson.parse(text, Destination.class));
+            }
+        } catch (IOException _) {
+            // The parser's message could quote a secret.
+        }
+        return Optional.ofNullable(known.get(id));
+    }
+
+    /// Keeps a destination. A host whose pool has failed still runs backups, and keeps it in memory.
+    void put(String id, Destination destination) {
+        Names.checkLabel("destination ID", id);
+        known.put(id, destination);
+        try {
+            boolean _ = onPool(() -> {
+                if (!Files.isDirectory(directory)) {
+                    Files.createDirectory(
+                            directory,
+                            PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
+                    DirectorySync.parentOf(directory);
+                }
+                Path temporary = Files.createTempFile(directory, id, "~");
+                DirectorySync.withMetadata(Files.writeString(temporary, RecordJson.text(destination)));
+                DirectorySync.parentOf(Files.move(temporary, directory.resolve(id), StandardCopyOption.ATOMIC_MOVE));
+                return true;
+            });
+        } catch (IOException e) {
+            LOG.warn("the destination of a backup schedule is kept only in memory: {}", e.getMessage());
+        }
+    }
+
+    /// Deletes the files of all other destinations.
+    void retain(Set<String> ids) throws IOException {
+        boolean _ = onPool(() -> {
+            Instant oldest = Instant.now().minus(UNUSED_MIN);
+            try (Stream<Path> files = Files.list(directory)) {
+                for (Path file : files.toList()) {
+                    String id = file.getFileName().toString();
+                    if (!ids.contains(id)
+                            && Files.getLastModifiedTime(file).toInstant().isBefore(oldest)) {
+                        Files.delete(file);
+                        known.remove(id);
+                    }
+                }
+            } catch (NoSuchFileException _) {
+                // There has never been a schedule.
+            }
+            return true;
+        });
+    }
+
+    private interface PoolCall<T> {
+        T run() throws IOException;
+    }
+
+    private <T> T onPool(PoolCall<T> call) throws BlockException {
+        return calls.call(() -> {
+            try {
+                return call.run();
+            } catch (IOException e) {
+                throw new BlockException(BlockException.Kind.IO, directory + ": " + FileErrors.reason(e), e);
+            }
+        });
+    }
+}

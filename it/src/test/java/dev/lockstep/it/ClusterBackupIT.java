@@ -1,0 +1,167 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.assertRejected;
+import static dev.lockstep.it.TestSnapshots.MIB;
+import static dev.lockstep.it.TestSnapshots.TIMEOUT;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.backup.Location;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Base64;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// The backups that a cluster takes by itself, and their restore.
+@NeedsPeers
+class ClusterBackupIT {
+    private static final String KEY = "0123456789abcdef".repeat(4);
+
+    @TempDir
+    Path directory;
+
+    private Map<String, String> environment = Map.of();
+
+    /// Runs `lockstep backup` on a host. `@` stands for the test's directory.
+    private Peer.Result backup(TestCluster cluster, String host, String arguments) {
+        String line = "backup %s --monitor %s"
+                .formatted(arguments, cluster.config(host).control());
+        return Lockstep.run(environment, line.replace("@", directory.toString()).split(" +"));
+    }
+
+    private static void assertFails(Peer.Result result, String cause) {
+        assertEquals(1, result.exit(), result::toString);
+        assertTrue(result.errors().contains(cause), result.errors());
+    }
+
+    private static List<Boolean> increments(Location location) throws IOException {
+        Manifest manifest = Repository.readManifest(location);
+        return manifest.allDisks()
+                .map(disk -> manifest.image(disk.file()).backing() != null)
+                .toList();
+    }
+
+    @Test
+    void backups_on_s3_stay_incremental_through_a_lost_host_and_restore_on_a_new_cluster() throws Exception {
+        Files.writeString(directory.resolve("key"), KEY);
+        String repo = "--repo s3://backups/site --key-file @/key";
+        try (S3Server server = new S3Server(Files.createDirectory(directory.resolve("s3")))) {
+            environment = server.environment();
+            Location vm1 = Location.parse("s3://backups/site/volumes/vm1", S3Settings.fromEnvironment(environment));
+            try (TestCluster old =
+                    new TestCluster(Files.createDirectory(directory.resolve("old")), "alpha", "bravo", "charlie")) {
+                backup(old, "alpha", "schedule set --all --every 300d --keep-last 5 " + repo)
+                        .expectSuccess();
+                old.join(old.configure("delta", 0, "key", old.etcd.arbiterOptions()));
+                VolumeStatus created = old.on("alpha").create("vm1", 8L * MIB, 3, export -> {
+                    try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
+                        disk.write(0, TestSnapshots.content(1), Set.of());
+                        disk.flush();
+                    }
+                });
+                await().atMost(TIMEOUT)
+                        .until(() -> Repository.exists(vm1) && increments(vm1).size() == 1);
+                await().atMost(TIMEOUT)
+                        .until(() -> Files.isDirectory(old.pool("delta").resolve("backup-destinations")));
+
+                String lost = Objects.requireNonNull(created.primary());
+                String survivor = lost.equals("alpha") ? "bravo" : "alpha";
+                old.crash(lost);
+                TestSnapshots.on(old, survivor).fill("vm1", 1, 2);
+                backup(old, survivor, "schedule run vm1").expectSuccess();
+
+                assertEquals(List.of(false, true), increments(vm1).subList(0, 2));
+                assertEquals(1, TestSnapshots.on(old, survivor).list("vm1").size());
+                String stored = old.etcd.control("get --prefix lockstep/")
+                        + old.on(survivor).status();
+                assertTrue(stored.contains("s3://backups/site"));
+                Stream.of(
+                                environment.get("AWS_SECRET_ACCESS_KEY"),
+                                Base64.getEncoder().encodeToString(KEY.getBytes(UTF_8)))
+                        .forEach(secret -> assertFalse(stored.contains(secret)));
+            }
+
+            try (TestCluster fresh =
+                    new TestCluster(Files.createDirectory(directory.resolve("new")), "echo", "foxtrot")) {
+                TestSnapshots echo = TestSnapshots.on(fresh, "echo");
+                assertFails(backup(fresh, "echo", "restore --volume vm2 " + repo), "has no backup of it");
+                backup(fresh, "echo", "restore --volume vm1 " + repo).expectSuccess();
+                echo.assertFilled("vm1", 1, 2, 0);
+
+                VolumeStatus _ = echo.client().resize("vm1", 9L * MIB);
+                echo.fill("vm1", 7, 7, 7, 7, 7, 7, 7, 7, 7);
+                assertFails(backup(fresh, "echo", "restore --volume vm1 " + repo), "Pass --force");
+                backup(fresh, "echo", "restore --volume vm1 --at 1 --force " + repo)
+                        .expectSuccess();
+                echo.assertFilled("vm1", 1, 0, 0, 0, 0, 0, 0, 0, 0);
+                assertEquals(List.of(), echo.list("vm1"));
+            }
+        }
+    }
+
+    @Test
+    void a_missing_repository_needs_attention_and_a_damaged_backup_overwrites_nothing() throws Exception {
+        Path repository = directory.resolve("repo");
+        try (TestCluster cluster = new TestCluster(directory, "alpha", "bravo")) {
+            TestSnapshots alpha = TestSnapshots.on(cluster, "alpha");
+            VolumeStatus _ = alpha.client().create("vm1", 4L * MIB, 2);
+            alpha.fill("vm1", 1);
+            backup(cluster, "alpha", "schedule set vm1 --repo @/repo --compress --every 300d --keep-last 1")
+                    .expectSuccess();
+            alpha.fill("vm1", 2, 3);
+            backup(cluster, "bravo", "schedule run vm1").expectSuccess();
+            Location vm1 = Location.parse(repository + "/volumes/vm1", null);
+            assertEquals(List.of(false), increments(vm1));
+
+            Path away = Files.move(repository, directory.resolve("unmounted"));
+            assertFails(backup(cluster, "alpha", "schedule run vm1"), "mount its file system");
+            cluster.awaitAttention("bravo", "the scheduled backup of the volume 'vm1' has failed");
+            assertFalse(Files.exists(repository));
+            Files.move(away, repository);
+            cluster.awaitHealthy("bravo");
+
+            JsonNode _ = alpha.client()
+                    .execute(
+                            "schedule-remove",
+                            Json.object().put("kind", "backup").put("volume", "vm1"));
+            await().atMost(TIMEOUT).until(() -> alpha.list("vm1").isEmpty());
+            assertRejected(
+                    "no schedule covers it",
+                    () -> alpha.client().execute("schedule-run", Json.object().put("kind", "backup")));
+
+            backup(cluster, "bravo", "restore --repo @/repo/volumes/vm1 --volume copy")
+                    .expectSuccess();
+            alpha.assertFilled("copy", 2, 3, 0);
+            Path image = Path.of(
+                    vm1.describe(Repository.readManifest(vm1).heads().getFirst().file()));
+            byte[] bytes = Files.readAllBytes(image);
+            bytes[bytes.length / 2] ^= 1;
+            Files.write(image, bytes);
+            alpha.fill("vm1", 9);
+            assertFails(
+                    backup(cluster, "alpha", "restore --repo @/repo --volume vm1 --force"),
+                    image.getFileName().toString());
+            alpha.assertFilled("vm1", 9, 3);
+            assertEquals(List.of(), alpha.list("vm1"));
+        }
+    }
+}
