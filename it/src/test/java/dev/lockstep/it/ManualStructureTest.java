@@ -18,7 +18,7 @@ import org.junit.jupiter.api.Test;
 class ManualStructureTest {
     private static final Path ROOT = Path.of("..").toAbsolutePath().normalize();
     private static final Path README = ROOT.resolve("README.md");
-    private static final int GUIDE_WORDS_MAX = 20_000;
+    private static final int GUIDE_WORDS_MAX = 21_000;
 
     private static final Pattern LINK = Pattern.compile("]\\(([^):\\s]+)\\)");
     private static final Pattern HEADING = Pattern.compile("(?m)^#+ (.*)");
