@@ -15,7 +15,10 @@ public final class WriterWatch {
     private static final int SECONDS_MAX = 640;
     private static final long SECOND_NANOS = TimeUnit.SECONDS.toNanos(1);
 
-    /// A host that has not written for this long is no longer the writer.
+    /// The role moves only this soon after a write, so that it stays where it is once the clients have stopped.
+    private static final long RECENT_NANOS = TimeUnit.SECONDS.toNanos(2);
+
+    /// The count of a host that has not written for this long begins again.
     private static final long IDLE_NANOS = TimeUnit.MINUTES.toNanos(1);
 
     /// The doubling ends after this long without an attempt.
@@ -27,7 +30,8 @@ public final class WriterWatch {
     private int requiredSeconds = SECONDS_MIN;
     private long attemptNanos;
 
-    /// Records that a host has written since the last call, and returns whether it has qualified just now.
+    /// Records that a host has written since the last call, and returns whether that completes another second
+    /// in which it qualifies.
     public synchronized boolean observe(String writer, long nowNanos) {
         if (!writer.equals(host) || nowNanos - seenNanos > IDLE_NANOS) {
             host = writer;
@@ -39,12 +43,13 @@ public final class WriterWatch {
             requiredSeconds = SECONDS_MIN;
         }
         seenNanos = nowNanos;
-        return ++seconds == requiredSeconds;
+        seconds = Math.min(seconds + 1, SECONDS_MAX);
+return seconds >= requiredSeconds;
     }
 
-    /// Returns the host that has qualified.
+    /// Returns the host that qualifies and has just written.
     public synchronized Optional<String> writer(long nowNanos) {
-        return seconds >= requiredSeconds && nowNanos - seenNanos <= IDLE_NANOS ? Optional.of(host) : Optional.empty();
+        return seconds >= requiredSeconds && nowNanos - seenNanos <= RECENT_NANOS ? Optional.of(host) : Optional.empty();
     }
 
     /// Forgets the writer, as when the primary's own host writes, or the role has gone.

@@ -35,7 +35,8 @@ final class VolumeCommands {
     private static final Duration IN_SYNC_TIMEOUT = Duration.ofSeconds(5);
     private static final Duration RESIZE_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration VERIFY_TIMEOUT = Duration.ofMinutes(2);
-    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+    private static final Duration SWITCHOVER_TIMEOUT = Duration.ofSeconds(2);
+private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 
     /// How long a delete waits for clients that are just disconnecting.
     private static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(1);
@@ -397,7 +398,17 @@ final class VolumeCommands {
         return placement.add(volume.withHosts(staying), to);
     }
 
-    private JsonNode verify(Verify request) throws IOException, InterruptedException {
+    /// Repeats a failed step once, because the primary may just be moving to the volume's writer.
+private JsonNode verify(Verify request) throws IOException, InterruptedException {
+try {
+return verifyOnPrimary(request);
+} catch (IOException _) {
+VolumeStatus _ = poll(request.name(), VolumeCommands::isInSync, SWITCHOVER_TIMEOUT);
+return verifyOnPrimary(request);
+}
+}
+
+private JsonNode verifyOnPrimary(Verify request) throws IOException, InterruptedException {
         ClusterView view = host.store().view();
         VolumeRecord volume = find(view, request.name());
         HostReport.NodeReport primary = HostReport.primary(

@@ -39,8 +39,8 @@ final class WriterFollowing {
         this.peers = peers;
     }
 
-    /// Looks at the writes since the last call, and returns whether another host has just become the writer. The host
-    /// of a guest counts as writing, even while the guest only reads. It does not block.
+    /// Looks at the writes since the last call, and returns whether the role may have to move to the writer. The
+    /// host of a guest counts as writing, even while the guest only reads. It does not block.
     boolean sample(ClusterView view, VolumeRecord volume) {
         PrimaryVolume primary = nodes.primary(name).orElse(null);
         Membership membership = primary == null ? null : view.membership(volume).orElse(null);
@@ -55,7 +55,7 @@ final class WriterFollowing {
             watch.reset();
             return false;
         }
-        return (fenced || primary.pollForwardedWrites()) && watch.observe(writer.get(), System.nanoTime());
+        return (fenced || primary.pollForwardedWrites()) && watch.observe(writer.get(), System.nanoTime()) && membership.inSync().contains(writer.get());
     }
 
     /// Returns the other host that keeps writing to the volume, if this host is the primary.
