@@ -86,7 +86,7 @@ public final class NodeHost implements AutoCloseable {
         this.options = options;
         listenAddress = options.listen();
         monitorAddress = options.monitor();
-        clients = SharedServer.forHost(options.export(), options.tls());
+        clients = SharedServer.forHostClients(options.export(), options.tls());
         peers = SharedServer.forHost(options.listen(), options.tls());
         monitor.offerVolumes(volume -> require(volume).monitor());
         Command.query("query-volumes", "Returns `colo-status` of each volume on this host.", _ -> statuses())

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.volume;
 
+import java.time.Duration;
+import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
@@ -26,24 +28,30 @@ public final class SharedServer {
     private volatile Exports others = Exports.of();
     private volatile Address address;
 
-    private SharedServer(Address address, PairTls tls, boolean exclusive) {
+    private SharedServer(Address address, PairTls tls, boolean exclusive, Duration spin) {
         this.address = address;
         this.tls = tls;
         this.exclusive = exclusive;
         int loops =
                 exclusive ? 1 : Math.min(EVENT_LOOPS_MAX, Runtime.getRuntime().availableProcessors());
-        server = NbdServer.start(new Router(), tls.serverOptions(address).withEventLoops(loops));
+        server = NbdServer.start(new Router(), tls.serverOptions(address).withEventLoops(loops).withSpin(spin));
     }
 
     /// Creates a server for one volume, which receives every export name. The server ends when that volume leaves.
     public static SharedServer forOneVolume(Address address, PairTls tls) {
-        return new SharedServer(address, tls, true);
+        return new SharedServer(address, tls, true, Duration.ZERO);
     }
 
     /// Creates a server for the volumes of a host, which ends with [#close].
     public static SharedServer forHost(Address address, PairTls tls) {
-        return new SharedServer(address, tls, false);
-    }
+        return new SharedServer(address, tls, false, Duration.ZERO);
+}
+
+/// Creates a server for the clients of a host, which ends with [#close]. After a cached read, its loops poll briefly
+    /// for the next request, because a wake-up would take longer than the read.
+public static SharedServer forHostClients(Address address, PairTls tls) {
+return new SharedServer(address, tls, false, ServerOptions.SPIN_ALONE);
+}
 
     private final class Router implements Exports {
         @Override

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.volume;
 
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -88,7 +89,7 @@ public final class Volume implements AutoCloseable {
     private volatile List<VolumeDisk.Description> disks = List.of();
 
     /// The history of the last primary that a route led to.
-    private @Nullable Identity history;
+    private volatile @Nullable Identity history;
 
     /// The last revert that a primary has reported. Guarded by `lock`.
     private long revertedAt;
@@ -291,6 +292,12 @@ public final class Volume implements AutoCloseable {
         } finally {
             lock.unlock();
         }
+    }
+
+    /// Whether [#history] has this generation. It takes no lock, so a change of the route may be under way.
+    boolean isInGeneration(Nonce generation) {
+        Identity current = history;
+        return current != null && current.generation().equals(generation);
     }
 
     /// Whether a primary's history is older than that of the last route, so that it has been replaced.

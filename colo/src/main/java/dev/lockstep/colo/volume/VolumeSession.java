@@ -155,9 +155,7 @@ final class VolumeSession implements DiskSession {
         if (current == null || period == null) {
             return null;
         }
-        Identity history = volume.history();
-        return history != null
-                        && history.generation().equals(period.mark.history.generation())
+        return volume.isInGeneration(period.mark.history.generation())
                         && period.route == volume.routeNumber()
                         && current.isCurrent()
                 ? period
