@@ -44,12 +44,14 @@ public final class WriterWatch {
         }
         seenNanos = nowNanos;
         seconds = Math.min(seconds + 1, SECONDS_MAX);
-return seconds >= requiredSeconds;
+        return seconds >= requiredSeconds;
     }
 
     /// Returns the host that qualifies and has just written.
     public synchronized Optional<String> writer(long nowNanos) {
-        return seconds >= requiredSeconds && nowNanos - seenNanos <= RECENT_NANOS ? Optional.of(host) : Optional.empty();
+        return seconds >= requiredSeconds && nowNanos - seenNanos <= RECENT_NANOS
+                ? Optional.of(host)
+                : Optional.empty();
     }
 
     /// Forgets the writer, as when the primary's own host writes, or the role has gone.

@@ -36,7 +36,7 @@ final class VolumeCommands {
     private static final Duration RESIZE_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration VERIFY_TIMEOUT = Duration.ofMinutes(2);
     private static final Duration SWITCHOVER_TIMEOUT = Duration.ofSeconds(2);
-private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 
     /// How long a delete waits for clients that are just disconnecting.
     private static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(1);
@@ -399,16 +399,16 @@ private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
     }
 
     /// Repeats a failed step once, because the primary may just be moving to the volume's writer.
-private JsonNode verify(Verify request) throws IOException, InterruptedException {
-try {
-return verifyOnPrimary(request);
-} catch (IOException _) {
-VolumeStatus _ = poll(request.name(), VolumeCommands::isInSync, SWITCHOVER_TIMEOUT);
-return verifyOnPrimary(request);
-}
-}
+    private JsonNode verify(Verify request) throws IOException, InterruptedException {
+        try {
+            return verifyOnPrimary(request);
+        } catch (IOException _) {
+            VolumeStatus _ = poll(request.name(), VolumeCommands::isInSync, SWITCHOVER_TIMEOUT);
+            return verifyOnPrimary(request);
+        }
+    }
 
-private JsonNode verifyOnPrimary(Verify request) throws IOException, InterruptedException {
+    private JsonNode verifyOnPrimary(Verify request) throws IOException, InterruptedException {
         ClusterView view = host.store().view();
         VolumeRecord volume = find(view, request.name());
         HostReport.NodeReport primary = HostReport.primary(

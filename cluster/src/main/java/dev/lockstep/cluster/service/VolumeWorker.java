@@ -223,7 +223,6 @@ final class VolumeWorker {
         Membership membership = facts.membership();
         return view.mode(host.name()) == HostRecord.Mode.ACTIVE
                 && volume.surplus().isEmpty()
-                
                 && facts.sizeBytes() >= volume.sizeBytes()
                 && membership.inSync().contains(host.name())
                 && facts.primary() == membership.primary().equals(host.name())

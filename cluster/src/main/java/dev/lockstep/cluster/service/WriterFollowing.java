@@ -55,7 +55,9 @@ final class WriterFollowing {
             watch.reset();
             return false;
         }
-        return (fenced || primary.pollForwardedWrites()) && watch.observe(writer.get(), System.nanoTime()) && membership.inSync().contains(writer.get());
+        return (fenced || primary.pollForwardedWrites())
+                && watch.observe(writer.get(), System.nanoTime())
+                && membership.inSync().contains(writer.get());
     }
 
     /// Returns the other host that keeps writing to the volume, if this host is the primary.

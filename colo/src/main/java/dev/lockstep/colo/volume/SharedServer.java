@@ -1,14 +1,14 @@
 package dev.lockstep.colo.volume;
 
-import java.time.Duration;
-import dev.lockstep.nbd.server.ServerOptions;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.server.NbdServer;
+import dev.lockstep.nbd.server.ServerOptions;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentSkipListMap;
@@ -34,7 +34,8 @@ public final class SharedServer {
         this.exclusive = exclusive;
         int loops =
                 exclusive ? 1 : Math.min(EVENT_LOOPS_MAX, Runtime.getRuntime().availableProcessors());
-        server = NbdServer.start(new Router(), tls.serverOptions(address).withEventLoops(loops).withSpin(spin));
+        server = NbdServer.start(
+                new Router(), tls.serverOptions(address).withEventLoops(loops).withSpin(spin));
     }
 
     /// Creates a server for one volume, which receives every export name. The server ends when that volume leaves.
@@ -45,13 +46,14 @@ public final class SharedServer {
     /// Creates a server for the volumes of a host, which ends with [#close].
     public static SharedServer forHost(Address address, PairTls tls) {
         return new SharedServer(address, tls, false, Duration.ZERO);
-}
+    }
 
-/// Creates a server for the clients of a host, which ends with [#close]. After a cached read, its loops poll briefly
+    /// Creates a server for the clients of a host, which ends with [#close]. After a cached read, its loops poll
+    /// briefly
     /// for the next request, because a wake-up would take longer than the read.
-public static SharedServer forHostClients(Address address, PairTls tls) {
-return new SharedServer(address, tls, false, ServerOptions.SPIN_ALONE);
-}
+    public static SharedServer forHostClients(Address address, PairTls tls) {
+        return new SharedServer(address, tls, false, ServerOptions.SPIN_ALONE);
+    }
 
     private final class Router implements Exports {
         @Override

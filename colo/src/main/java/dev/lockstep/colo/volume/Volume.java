@@ -1,6 +1,5 @@
 package dev.lockstep.colo.volume;
 
-import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
@@ -9,6 +8,7 @@ import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.colo.Signal;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Ownership;
 import dev.lockstep.colo.machine.WriteLoss;
 import dev.lockstep.nbd.Export;
