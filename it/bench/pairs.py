@@ -57,7 +57,7 @@ def wait_for(what, condition, seconds=300):
 
 
 @contextlib.contextmanager
-def disks(parent, size, filled, names="PS"):
+def disks(parent, size, filled, names="PS", preallocated=False):
     """Creates a disk for each node, all with equal contents, and yields their directory."""
     with tempfile.TemporaryDirectory(dir=parent) as name:
         directory = pathlib.Path(name)
@@ -67,6 +67,8 @@ def disks(parent, size, filled, names="PS"):
                 for _ in range(size // len(block) if filled else 0):
                     file.write(block)
                 file.truncate(size)
+                if preallocated:
+                    os.posix_fallocate(file.fileno(), 0, size)
         yield directory
 
 

@@ -12,6 +12,7 @@ import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.job.WriteBehind;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
@@ -204,6 +205,11 @@ public final class PairNodes implements AutoCloseable {
     /// Returns the gate to the only disk, or to the concatenation of all.
     public Gate disk() {
         return disk;
+    }
+
+    /// Starts the write-back of the images' dirty pages. It blocks while the drive's queue is full.
+    public void startWriteback() {
+        parts().forEach(part -> WriteBehind.start(graph, part.edge()));
     }
 
     /// Returns the disks in order.

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
@@ -171,7 +172,7 @@ final class NodeHostIT {
             });
             try {
                 until(() -> hanging.entered.getCount() == 0);
-                // No replica may have entered its disk on an event loop.
+                // No replica may have entered its disk on a shared event loop.
                 assertFalse(hanging.inline.get());
                 hosts.get(1).execute("vm2", "quit", Json.object());
                 until(() -> hosts.get(1).failure("vm2").isPresent());
@@ -234,7 +235,9 @@ final class NodeHostIT {
 
                 @Override
                 public boolean writeNow(long offset, ByteBuffer source) {
-                    inline.set(true);
+                    if (!DedicatedThread.isCurrent()) {
+                        inline.set(true);
+                    }
                     return false;
                 }
             });

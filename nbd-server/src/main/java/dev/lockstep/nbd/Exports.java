@@ -60,6 +60,25 @@ public interface Exports {
         return new Attachment(export.root(), () -> {});
     }
 
+    /// The threads on which a server executes the requests of a connection that have to wait.
+    ///
+    /// @hidden
+    enum Scheduling {
+        /// Each request has a virtual thread.
+        VIRTUAL_THREADS,
+        /// Flushes run on a platform thread of the connection, and those that wait for it are combined.
+        FLUSH_THREAD,
+        /// As [#FLUSH_THREAD], and a busy connection gets an event loop of its own, which may wait for the disk.
+        DEDICATED_LOOP
+    }
+
+    /// Returns how the requests of an export's connections are executed.
+    ///
+    /// @hidden
+    default Scheduling scheduling(Export export) {
+        return Scheduling.VIRTUAL_THREADS;
+    }
+
     /// Returns a fixed set of exports, looked up by exact name.
     static Exports of(Export... exports) {
         List<Export> all = List.copyOf(Arrays.asList(exports));

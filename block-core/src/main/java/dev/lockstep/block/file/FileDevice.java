@@ -272,7 +272,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     /// cause, such as a full disk.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
-        if (closed.get() || !guard.beginChange()) {
+        if (closed.get() || !guard.beginWrite(offset + source.remaining())) {
             return false;
         }
         int position = source.position();

@@ -1,5 +1,6 @@
 package dev.lockstep.block.file;
 
+import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.PagePipe;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -48,11 +49,14 @@ final class InlineWrites {
     private volatile long suspectedUntilNanos = pausedUntilNanos;
     private volatile long pauseNanos = PAUSE_MIN_NANOS;
 
-    /// Writes if that is unlikely to block.
+    /// Writes if that is unlikely to block, or if the thread is a [DedicatedThread].
     ///
     /// @param pipe holds the data; null if it is at `address`
     /// @return the number of bytes written, or a negative value
     long write(int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
+        if (DedicatedThread.isCurrent()) {
+            return store(fd, pipe, address, length, offset);
+        }
         long begin = System.nanoTime();
         if (slowRequests.get() != 0 || begin - pausedUntilNanos < 0) {
             return -1;
@@ -73,8 +77,7 @@ final class InlineWrites {
     private long writeAndLearn(long begin, int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
         boolean suspected = begin - suspectedUntilNanos < 0;
         long waitsBefore = suspected ? Posix.waitsOfThread() : 0;
-        long written =
-                pipe == null ? Posix.pwriteNow(fd, address, length, offset) : pipe.store(fd, offset, (int) length);
+        long written = store(fd, pipe, address, length, offset);
         long end = System.nanoTime();
         if (end - begin >= LONG_NANOS) {
             suspectedUntilNanos = end + SUSPICION_NANOS;
@@ -83,6 +86,10 @@ final class InlineWrites {
             }
         }
         return written;
+    }
+
+    private static long store(int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
+        return pipe == null ? Posix.pwriteNow(fd, address, length, offset) : pipe.store(fd, offset, (int) length);
     }
 
     void slowRequestBegins() {

@@ -12,13 +12,16 @@ import org.jspecify.annotations.Nullable;
 ///
 /// A write or a resize would extend the file again, and the missing data would then read as zeroes. A guarded file is
 /// therefore measured before and after each change. Once it is too short, all changes, all flushes and the reads of
-/// the missing part fail with `CORRUPT`. Files are guarded only on request, because that costs two system calls for
-/// each write.
+/// the missing part fail with `CORRUPT`. Files are guarded only on request, because that costs up to two system
+/// calls for each write.
 ///
 /// @hidden
 public final class TruncationGuard {
     private static final ScopedValue<Boolean> GUARDS_ON_OPEN = ScopedValue.newInstance();
     private static final long NOT_TRUNCATED = Long.MAX_VALUE;
+
+    /// How long the measurement after one write also serves as the one before the next.
+    private static final long FRESH_NANOS = 20_000;
 
     private final BlockDevice device;
     private final OpenFile file;
@@ -30,6 +33,9 @@ public final class TruncationGuard {
 
     /// The length that the file must have at least, in bytes.
     private volatile long expectedBytes;
+
+    /// When the last measurement after a change ended.
+    private volatile long measuredNanos = System.nanoTime() - FRESH_NANOS;
 
     /// @param device identifies the file in errors
     TruncationGuard(BlockDevice device, OpenFile file) {
@@ -68,8 +74,18 @@ public final class TruncationGuard {
     }
 
     /// Begins a change, unless the file is truncated. If it returns true, the caller must call [#endChange].
-    boolean beginChange() {
-        boolean intact = isIntact();
+    private boolean beginChange() {
+        return countIf(isIntact());
+    }
+
+    /// Begins a write that ends at an offset, as [#beginChange] does. In a burst, it reuses the measurement after the
+    /// previous write: a write that ends before the file does cannot hide a truncation from [#endChange].
+    boolean beginWrite(long end) {
+        boolean isFresh = enabled && end < expectedBytes && System.nanoTime() - measuredNanos < FRESH_NANOS;
+        return isFresh ? countIf(intactBytes.get() == NOT_TRUNCATED) : beginChange();
+    }
+
+    private boolean countIf(boolean intact) {
         if (enabled && intact) {
             changesInFlight.incrementAndGet();
         }
@@ -81,6 +97,7 @@ public final class TruncationGuard {
         boolean intact = isIntact();
         if (enabled) {
             changesInFlight.decrementAndGet();
+            measuredNanos = System.nanoTime();
         }
         return intact;
     }

@@ -8,7 +8,9 @@ import java.util.concurrent.atomic.AtomicLong;
 
 /// Starts writeback of a job's target at intervals. Otherwise the kernel accumulates gigabytes of dirty pages,
 /// which delay the job's final flush and any guest flush on the same drive.
-final class WriteBehind {
+///
+/// @hidden
+public final class WriteBehind {
     /// The interval in bytes, large enough for long requests to the drive.
     private static final int STEP_BYTES = 8 << 20;
 
@@ -26,11 +28,12 @@ final class WriteBehind {
     /// needs.
     void count(int bytes) {
         if (copiedBytes.addAndGet(bytes) % STEP_BYTES < bytes) {
-            start(target);
+            start(graph, target);
         }
     }
 
-    private void start(Gate edge) {
+    /// Starts writeback of the files below an edge, except those of backing images. It may block.
+    public static void start(Graph graph, Gate edge) {
         Node node = graph.target(edge);
         if (node == null) {
             return;
@@ -40,7 +43,7 @@ final class WriteBehind {
         }
         node.children().forEach((role, child) -> {
             if (!role.equals("backing")) {
-                start(child);
+                start(graph, child);
             }
         });
     }

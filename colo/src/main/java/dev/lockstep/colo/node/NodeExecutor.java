@@ -104,7 +104,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
         watch = new WatchedDisk(options.ioTimeout, options.settings.negotiates(), this::post, damage, this::flushPeer);
         if (hosting != null) {
-            watch.shareEventLoops();
+            watch.shareHost(nodes::startWriteback);
         }
         peer = resources.add(new PeerConnection(options.ioTimeout, this));
         if (options.peer != null) {

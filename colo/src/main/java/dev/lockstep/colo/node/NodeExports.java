@@ -134,6 +134,11 @@ final class NodeExports implements HostVolume.Replica {
         }
 
         @Override
+        public Scheduling scheduling(Export export) {
+            return target.scheduling(export);
+        }
+
+        @Override
         public List<Export> list() {
             return List.of();
         }

@@ -3,6 +3,7 @@ package dev.lockstep.colo.node;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
@@ -27,9 +28,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Reports the failures of a node's storage, including I/O that does not complete in time.
 ///
-/// A blocking request runs on a thread of its own, so that its caller can abandon it after the primary role
+/// A blocking request runs on another thread, so that its caller can abandon it after the primary role
 /// has moved and can repeat it on the new primary. A write to the page cache may block too, and an event loop
-/// cannot abandon it. While the node has a successor, every write therefore gets its own thread.
+/// cannot abandon it. While the node has a successor, every write therefore goes to the [DiskWriter].
 final class WatchedDisk {
     /// The most bytes that a test of the disk reads and writes back.
     private static final int TEST_BYTES = 64 << 10;
@@ -49,6 +50,7 @@ final class WatchedDisk {
     private volatile boolean hasSuccessor;
     private volatile boolean sharesEventLoops;
     private volatile boolean mayBeFull;
+    private volatile @Nullable EarlyWriteback writeback;
 
     /// @param abandonsReads whether reads can be abandoned, which costs each blocking read one copy
     /// @param flushPeer flushes the secondary's disk, and posts the event for a failure before it returns
@@ -70,9 +72,11 @@ final class WatchedDisk {
         this.mayBeFull = mayBeFull;
     }
 
-    /// Keeps all writes off the event loops, because a write that hangs there would stop other volumes.
-    void shareEventLoops() {
+    /// Protects the other volumes of a host: writes stay off the shared event loops, where one that hangs would stop
+    /// them, and large writes are written back early.
+    void shareHost(Runnable startWriteback) {
         sharesEventLoops = true;
+        writeback = new EarlyWriteback(startWriteback);
     }
 
     /// Restarts the time-out of all I/O in progress.
@@ -167,6 +171,8 @@ final class WatchedDisk {
         private final String name = description();
         private final Set<Thread> waiters = ConcurrentHashMap.newKeySet();
 
+        private final DiskWriter writer = new DiskWriter();
+
         /// Lets one flush at a time use a platform thread.
         private final Semaphore flushThread = new Semaphore(1);
 
@@ -243,18 +249,21 @@ final class WatchedDisk {
         public Pending startWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) {
             // An abandoned write may store other bytes, but only in a range that the write-intent bitmap has marked.
             ByteBuffer view = source.duplicate();
-            return start(name, new Failure(offset, view.remaining(), true), () -> writeChild(offset, view, flags));
+            Failure range = new Failure(offset, view.remaining(), true);
+            Io blocking = () -> child.write(offset, view, flags);
+            if (!flags.isEmpty()) {
+                return start(name, range, blocking);
+            }
+            CachedWrite write = new CachedWrite(watchdog.begin(name, range), view, blocking);
+            writer.start(write);
+            return write;
         }
 
-        /// Copies a small heap buffer, which a file would otherwise pass to yet another thread.
-        private void writeChild(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-            if (source.isDirect() || source.remaining() > TEST_BYTES) {
-                child.write(offset, source, flags);
-                return;
+        private void wroteCached(Failure range) {
+            EarlyWriteback early = writeback;
+            if (early != null) {
+                early.count(range.length());
             }
-            ByteBuffer copy = buffers.take(source.remaining());
-            child.write(offset, copy.put(source).flip(), flags);
-            buffers.release(copy);
         }
 
         @Override
@@ -273,9 +282,16 @@ final class WatchedDisk {
                     .await();
         }
 
+        /// A secondary's flush stays on a dedicated thread, because it is never abandoned.
         @Override
         public void flush() throws BlockException {
-            startFlush().await();
+            if (hasSuccessor || !DedicatedThread.isCurrent()) {
+                startFlush().await();
+                return;
+            }
+            Call call = new Call(watchdog.begin(name, Failure.NO_RANGE), child::flush);
+            call.run();
+            call.await();
         }
 
         @Override
@@ -321,12 +337,16 @@ final class WatchedDisk {
 
         @Override
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            if (hasSuccessor || sharesEventLoops || abandoned) {
+            if (hasSuccessor || abandoned || (sharesEventLoops && !DedicatedThread.isCurrent())) {
                 return false;
             }
             Failure range = new Failure(offset, source.remaining(), true);
             try (var _ = watchdog.begin(name, range)) {
-                return child.writeNow(offset, source);
+                boolean written = child.writeNow(offset, source);
+                if (written) {
+                    wroteCached(range);
+                }
+                return written;
             } catch (BlockException e) {
                 failed(range, e);
                 throw e;
@@ -351,9 +371,34 @@ final class WatchedDisk {
             return new BlockException(Kind.GONE, "%s: this node no longer serves the disk".formatted(name));
         }
 
-        /// Blocking I/O on its own thread. One thread at a time waits for it.
-        private final class Call implements Runnable, Pending {
-            private final IoWatchdog.Operation operation;
+        /// A write that the [DiskWriter] executes if the disk can cache it.
+        private final class CachedWrite extends Call implements DiskWriter.Write {
+            private final ByteBuffer source;
+
+            CachedWrite(IoWatchdog.Operation operation, ByteBuffer source, Io blocking) {
+                super(operation, blocking);
+                this.source = source;
+            }
+
+            @Override
+            public boolean runCached() {
+                try {
+                    if (abandoned
+                            || !DiskWriter.writeCached(child, operation.range().offset(), source)) {
+                        return false;
+                    }
+                    wroteCached(operation.range());
+                    complete(null);
+                } catch (BlockException | RuntimeException | Error e) {
+                    complete(e);
+                }
+                return true;
+            }
+        }
+
+        /// Blocking I/O on another thread. One thread at a time waits for it.
+        private class Call implements Runnable, Pending {
+            final IoWatchdog.Operation operation;
             private final Io io;
             private volatile @Nullable Thread waiter;
             private volatile boolean done;
@@ -368,14 +413,20 @@ final class WatchedDisk {
 
             @Override
             public void run() {
-                try (operation) {
+                try {
                     if (abandoned) {
                         throw gone();
                     }
                     io.run();
+                    complete(null);
                 } catch (BlockException | RuntimeException | Error e) {
-                    failure = e;
+                    complete(e);
                 }
+            }
+
+            void complete(@Nullable Throwable outcome) {
+                operation.close();
+                failure = outcome;
                 done = true;
                 LockSupport.unpark(waiter);
             }

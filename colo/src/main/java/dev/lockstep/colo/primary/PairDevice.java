@@ -12,6 +12,7 @@ import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
@@ -20,6 +21,7 @@ import dev.lockstep.colo.primary.AckPolicy.Policy;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /// A local disk and its replicas on any number of peers, as one device. Thread-safe.
@@ -54,6 +56,15 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final OutOfSyncTracker outOfSync;
     private final InlineWaits waits = new InlineWaits();
     private final AckPolicy ackPolicy = new AckPolicy();
+
+    /// Lets concurrent flushes share one round to all disks. The disks themselves keep a failure.
+    private final Flusher flusher = Flusher.retrying(() -> {
+        acknowledge(flush(peers()));
+        return null;
+    });
+
+    /// The buffer for the next inline write; null before the first one, and while it is in use.
+    private final AtomicReference<@Nullable ByteBuffer> inlineBuffer = new AtomicReference<>();
 
     final WriteWatch writeWatch = new WriteWatch();
 
@@ -136,12 +147,13 @@ public final class PairDevice implements BlockDevice, Abortable {
         try (var _ = unacknowledged.exclusive(offset, length)) {
             try (var _ = inFlight.exclusive(offset, length)) {
                 outOfSync.begin(offset, length);
-                track(request.runTogether(peers(), () -> writeLocal(offset, source, flags)), offset, length);
+                track(request.startTogether(peers(), () -> startLocalWrite(offset, source, flags)), offset, length);
             }
             acknowledge(request);
         } finally {
             waits.ends();
         }
+        source.position(source.limit());
         writeThrottle.pause();
     }
 
@@ -225,7 +237,11 @@ public final class PairDevice implements BlockDevice, Abortable {
             return false;
         }
         // A late request outlives the caller's buffer.
-        ByteBuffer copy = ByteBuffer.allocate(length).put(source.duplicate()).flip();
+        ByteBuffer spare = inlineBuffer.getAndSet(null);
+        ByteBuffer copy = (spare == null ? CopyBuffers.allocate(INLINE_BYTES_MAX) : spare)
+                .clear()
+                .put(source.duplicate())
+                .flip();
         ReplicatedRequest request = writeRequest(offset, copy, WriteFlag.NONE);
         if (request.succeedsSoon(
                 now.peers(),
@@ -234,6 +250,7 @@ public final class PairDevice implements BlockDevice, Abortable {
                         : local.startWrite(offset, copy.duplicate(), WriteFlag.NONE))) {
             outOfSync.add(offset, length);
             holds.close();
+            inlineBuffer.set(copy);
             waits.inTime();
             return true;
         }
@@ -296,7 +313,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     @Override
     public void flush() throws BlockException {
         ackPolicy.awaitNoHold();
-        acknowledge(flush(peers()));
+        flusher.flush();
     }
 
     /// Flushes the local disk and some peers, without waiting for a decision. A failure of a peer is
@@ -307,7 +324,12 @@ public final class PairDevice implements BlockDevice, Abortable {
             coversPeers &= peer.hasRecentWrites;
         }
         Tracking.Flush covered = outOfSync.tracking().beginFlush();
-        ReplicatedRequest request = ReplicatedRequest.flush().runTogether(peers, local::flush);
+        ReplicatedRequest request = ReplicatedRequest.flush();
+        if (local.beginsRequests()) {
+            request.startTogether(peers, local::startFlush);
+        } else {
+            request.runTogether(peers, local::flush);
+        }
         covered.end(coversPeers && request.succeeded());
         return request.loseFailedPeers(listener);
     }
@@ -425,11 +447,16 @@ public final class PairDevice implements BlockDevice, Abortable {
         return new ResyncIo(localCopy, outOfSync, peer, listener);
     }
 
-    private void writeLocal(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        if (flags.isEmpty() && local.writeNow(offset, source)) {
-            return;
+    /// Starts a write to the local disk, or completes it. The source's position does not move.
+    private Pending startLocalWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        if (flags.isEmpty() && local.writeNow(offset, source.duplicate())) {
+            return Pending.DONE;
         }
-        local.write(offset, source, flags);
+        if (local.beginsRequests()) {
+            return local.startWrite(offset, source.duplicate(), flags);
+        }
+        local.write(offset, source.duplicate(), flags);
+        return Pending.DONE;
     }
 
     private void checkFastZero(long offset, long length) throws BlockException {

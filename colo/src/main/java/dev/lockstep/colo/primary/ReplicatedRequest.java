@@ -84,6 +84,21 @@ final class ReplicatedRequest {
         return this;
     }
 
+    /// Starts the request on all disks, and returns when all have finished. The peers are slower and are awaited
+    /// first, so the local disk seldom costs another wake-up.
+    ReplicatedRequest startTogether(List<AttachedPeer> peers, BeginOnLocal onLocal) {
+        begin(peers);
+        try {
+            tryLocal(() -> localPending = onLocal.begin());
+        } finally {
+            awaitPeers();
+        }
+        if (localPending != null) {
+            tryLocal(localPending::await);
+        }
+        return this;
+    }
+
     /// Does the request on the local disk and then on the peers, unless the local disk refused it.
     ReplicatedRequest runInTurn(List<AttachedPeer> peers, OnLocal onLocal) {
         tryLocal(onLocal);

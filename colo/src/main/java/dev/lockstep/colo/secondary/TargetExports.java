@@ -59,6 +59,11 @@ public final class TargetExports implements Exports {
                         : "there is no export called '%s' here".formatted(asked));
     }
 
+    @Override
+    public Scheduling scheduling(Export export) {
+        return current.indexOf(export) == 0 ? Scheduling.DEDICATED_LOOP : Scheduling.FLUSH_THREAD;
+    }
+
     /// Returns nothing: the name of a session is a secret of the two nodes.
     @Override
     public List<Export> list() {

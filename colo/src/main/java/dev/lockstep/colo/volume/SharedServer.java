@@ -68,6 +68,15 @@ public final class SharedServer {
                     .toList();
         }
 
+        /// The loop of a server for one volume may wait for the disk already.
+        @Override
+        public Scheduling scheduling(Export export) {
+            Exports volume = volumes.get(key(export.name()));
+            return !exclusive && volume != null && volume.scheduling(export) == Scheduling.DEDICATED_LOOP
+                    ? Scheduling.DEDICATED_LOOP
+                    : Scheduling.FLUSH_THREAD;
+        }
+
         @Override
         public Attachment attach(Export export, Runnable hangUp) {
             Exports volume = volumes.getOrDefault(key(export.name()), others);

@@ -23,7 +23,6 @@ import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
@@ -264,14 +263,15 @@ public final class NbdServer implements AutoCloseable {
     private List<Connection> disconnectClientsOf(Predicate<Export> unwanted) throws InterruptedException {
         // A handshake that is just opening such an export has recorded it when its loop runs the next task.
         for (EventLoop loop :
-                connections.stream().map(Connection::loop).distinct().toList()) {
+                connections.stream().map(Connection::handshakeLoop).distinct().toList()) {
             loop.submit(() -> {}).await();
         }
         List<Connection> closed = new ArrayList<>();
         for (Connection connection : connections) {
             Export used = connection.export();
             if (used != null && unwanted.test(used)) {
-                connection.close().await();
+                connection.close();
+                connection.awaitClosed();
                 closed.add(connection);
             }
         }
@@ -310,8 +310,9 @@ public final class NbdServer implements AutoCloseable {
     /// owner may now fail them. [#closeNow] waits for them.
     public void hangUp() {
         stopListening();
-        List<ChannelFuture> closed = connections.stream().map(Connection::close).toList();
-        closed.forEach(ChannelFuture::awaitUninterruptibly);
+        List<Connection> closed = List.copyOf(connections);
+        closed.forEach(Connection::close);
+        closed.forEach(Connection::awaitClosed);
     }
 
     /// Closes every connection immediately, and returns when the requests in flight have completed. They get no
@@ -393,7 +394,7 @@ public final class NbdServer implements AutoCloseable {
 
     private void awaitEnd() {
         awaitConnections();
-        transport.loops().shutdownGracefully(0, 5, TimeUnit.SECONDS).awaitUninterruptibly();
+        transport.shutDown();
     }
 
     private void awaitConnections() {
@@ -467,7 +468,7 @@ public final class NbdServer implements AutoCloseable {
     private final class Starter extends ChannelInitializer<Channel> {
         @Override
         protected void initChannel(Channel channel) {
-            Connection connection = new Connection(NbdServer.this, channel);
+            Connection connection = new Connection(NbdServer.this, transport, channel);
             connections.add(connection);
             if (channel instanceof EpollSocketChannel tcp) {
                 HostWatch.over(tcp, () -> connection.drop("its host no longer responds"));
@@ -475,7 +476,7 @@ public final class NbdServer implements AutoCloseable {
             channel.pipeline().addLast(new HandshakeHandler(connection, exports, options));
             if (isClosing()) {
                 // It was accepted before, and added after, the other connections were closed.
-                ChannelFuture _ = connection.close();
+                connection.close();
             }
         }
     }

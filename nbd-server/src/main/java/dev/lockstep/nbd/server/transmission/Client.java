@@ -25,4 +25,9 @@ public interface Client {
 
     /// The peer has sent `NBD_CMD_DISC`.
     default void disconnectRequested() {}
+
+    /// A valid request has been decoded.
+    ///
+    /// @hidden
+    default void requestReceived() {}
 }

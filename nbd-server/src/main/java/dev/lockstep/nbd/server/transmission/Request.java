@@ -155,6 +155,14 @@ final class Request implements Runnable {
     @Override
     public void run() {
         try {
+            executeCatching();
+        } finally {
+            owner.completed(this);
+        }
+    }
+
+    private void executeCatching() {
+        try {
             if (verdict == null) {
                 execute();
             } else {
@@ -166,8 +174,16 @@ final class Request implements Runnable {
             LOG.error("command {} at {}, {} bytes, on {}", type, offset, length, describe(), e);
             at = Replies.NOWHERE;
             fail(NbdProtocol.EIO, "internal error: " + e);
-        } finally {
-            owner.completed(this);
+        }
+    }
+
+    /// Executes flushes of one connection as a single flush.
+    static void flushTogether(List<Request> flushes) {
+        Request first = flushes.getFirst();
+        first.executeCatching();
+        for (Request flush : flushes) {
+            flush.fail(first.error, first.message);
+            flush.owner.completed(flush);
         }
     }
 

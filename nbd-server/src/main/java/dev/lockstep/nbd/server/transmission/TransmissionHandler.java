@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.BatchWorker;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
@@ -40,7 +41,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final Allowance allowance;
     private final InlineIo inline;
     private final FaultSource faults;
-    private final String exportName;
+    private final Transmission agreed;
+    private final AtomicLong serverBytes;
     private final FairScheduler scheduler;
 
     private final RequestRules rules;
@@ -77,6 +79,12 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     private boolean expectLargePayload;
     private int reads;
+
+    /// Null if each flush has a virtual thread.
+    private @Nullable BatchWorker<Request> flushes;
+
+    /// The argument of [#pause], until it has run.
+    private @Nullable Runnable whenPaused;
 
     /// Serves the export's own root.
     ///
@@ -118,7 +126,35 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.header = decoder.header;
         this.allowance = new Allowance(serverBytes);
         this.faults = faults;
-        this.exportName = agreed.export().name();
+        this.agreed = agreed;
+        this.serverBytes = serverBytes;
+    }
+
+    /// Executes flushes on a platform thread, and combines those that wait for it.
+    ///
+    /// @hidden
+    public void useFlushThread() {
+        flushes = new BatchWorker<>(Request::flushTogether);
+    }
+
+    /// Stops decoding after the current request, and runs `paused` on the loop when all replies have been sent. It
+    /// does not run if the connection ends first.
+    ///
+    /// @hidden
+    public void pause(Runnable paused) {
+        whenPaused = paused;
+        awaitTurn();
+    }
+
+    /// Returns the handler that continues this paused one on the calling thread's loop, at its [#takeTurn].
+    ///
+    /// @hidden
+    public TransmissionHandler successor() {
+        TransmissionHandler next = new TransmissionHandler(connection, channel, agreed, gate, serverBytes, faults);
+        next.flushes = flushes;
+        next.inputEnded = inputEnded;
+        next.input.takeOver(input);
+        return next;
     }
 
     @Override
@@ -240,6 +276,13 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (!isReading()) {
             return;
         }
+        Runnable paused = whenPaused;
+        if (paused != null && isPausing() && allowance.isEmpty()) {
+            whenPaused = null;
+            waitForAllowance();
+            paused.run();
+            return;
+        }
         waiting = false;
         ByteBuf left = input.kept();
         decode(left == null ? Unpooled.EMPTY_BUFFER : left);
@@ -261,7 +304,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private void decode(ByteBuf bytes) {
         boolean going = true;
         while (going && isReading() && !waiting) {
-            if (outbox.isBackedUp()) {
+            if (outbox.isBackedUp() || isPausing()) {
                 waitForAllowance();
             } else {
                 going = advance(bytes);
@@ -270,6 +313,10 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (isReading()) {
             input.keep(bytes);
         }
+    }
+
+    private boolean isPausing() {
+        return whenPaused != null && !decoding && incoming == null && decoder.isBetweenRequests();
     }
 
     /// Takes one step.
@@ -302,6 +349,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             case TAKEN -> report();
         }
         decoding = true;
+        connection.requestReceived();
         verdict = faults.decide(header.type, header.offset, header.length);
         expectLargePayload = inline.leavesPayload(header);
         return accept(bytes);
@@ -311,7 +359,11 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         Consumer<ReceivedRequest> observer = faults.observer();
         if (observer != null) {
             observer.accept(new ReceivedRequest(
-                    exportName, ReceivedRequest.Command.of(header.type), header.origin, header.length, header.flags));
+                    agreed.export().name(),
+                    ReceivedRequest.Command.of(header.type),
+                    header.origin,
+                    header.length,
+                    header.flags));
         }
     }
 
@@ -405,7 +457,11 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     private void start(Request request) {
         inFlight++;
-        Thread.startVirtualThread(request);
+        if (flushes != null && request.type == NbdProtocol.CMD_FLUSH && request.verdict == null) {
+            flushes.submit(request);
+        } else {
+            Thread.startVirtualThread(request);
+        }
     }
 
     private void waitForAllowance() {
@@ -424,6 +480,9 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         inline.turnEnds(!waiting && !decoding);
         reads = 0;
         outbox.flush();
+        if (isPausing() && allowance.isEmpty()) {
+            awaitTurn();
+        }
     }
 
     private void drain() {
