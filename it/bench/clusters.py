@@ -82,7 +82,7 @@ class Cluster(pairs.Pair):
             online = sum(host["online"] for host in status["hosts"])
             return online == len(HOSTS) and not status.get("fault") and all(volume["settled"] for volume in status["volumes"])
 
-        wait_for("a healthy cluster", is_healthy, 120)
+        wait_for("a healthy cluster", is_healthy)
 
     def connect(self, host, volume):
         return Client(self.run / host / "cluster.sock", volume)

@@ -13,6 +13,7 @@ import pathlib
 import queue
 import shutil
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -86,6 +87,12 @@ def fio(pair, *options, during=None):
     if job is None or job["error"] or (guest.returncode != 0 and not during):
         sys.exit(f"fio failed: {errors}")
     return job["write"] if job["write"]["total_ios"] or not job["read"]["total_ios"] else job["read"]
+
+
+def ratio(ours, theirs):
+    """Returns the median and the range of the rounds' ratios."""
+    ratios = [one / other for one, other in zip(ours, theirs)]
+    return f"**{statistics.median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 class Monitor:
