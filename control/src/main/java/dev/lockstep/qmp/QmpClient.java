@@ -69,6 +69,7 @@ public final class QmpClient implements AutoCloseable {
     private final AtomicReference<@Nullable IOException> end = new AtomicReference<>();
     private volatile boolean host;
     private volatile boolean volumeIds;
+    private volatile boolean streams;
 
     private QmpClient(Address address, ByteChannel channel, Listener listener) {
         this.address = address;
@@ -113,6 +114,20 @@ public final class QmpClient implements AutoCloseable {
         SSLEngine engine = tls == null ? null : tls.newEngine(address);
         SocketChannel socket = dial(address, timeout);
         ByteChannel channel = engine == null ? socket : TlsChannel.of(socket, engine);
+        return negotiate(address, channel, timeout, tls == null && address instanceof Address.Tcp, volume, listener);
+    }
+
+    /// Takes ownership of a connection, and negotiates capabilities.
+    ///
+    /// @param mayExpectTls whether a missing greeting may mean that the server waits for a TLS handshake
+    static QmpClient negotiate(
+            Address address,
+            ByteChannel channel,
+            Duration timeout,
+            boolean mayExpectTls,
+            @Nullable String volume,
+            Listener listener)
+            throws IOException, InterruptedException {
         QmpClient client = new QmpClient(address, channel, listener);
         // The greeting is awaited as the reply to request 0.
         BlockingQueue<Outcome> greeting = client.expect(client.nextId.getAndIncrement());
@@ -121,7 +136,6 @@ public final class QmpClient implements AutoCloseable {
         threads.name("qmp-client-read " + address).start(client::read);
         boolean usable = false;
         try {
-            boolean mayExpectTls = tls == null && address instanceof Address.Tcp;
             ObjectNode first = mayExpectTls
                     ? client.awaitPlainGreeting(greeting, timeout)
                     : client.await("sent no greeting", greeting, timeout);
@@ -130,6 +144,7 @@ public final class QmpClient implements AutoCloseable {
             }
             client.host = first.path("QMP").path(QmpServer.HAS_VOLUMES).asBoolean();
             client.volumeIds = first.path("QMP").path(QmpServer.HAS_VOLUME_IDS).asBoolean();
+            client.streams = first.path("QMP").path(SharedConnection.NAME).asBoolean();
             ObjectNode selection = Json.object();
             if (client.host && volume != null) {
                 selection.put(QmpServer.VOLUME, client.select(VolumeSelector.parse(volume)));
@@ -180,6 +195,13 @@ public final class QmpClient implements AutoCloseable {
     /// @hidden
     public boolean checksVolumeIds() {
         return volumeIds;
+    }
+
+    /// Whether the host accepts a [SharedConnection]. Release ab7866c3 does not.
+    ///
+    /// @hidden
+    public boolean offersStreams() {
+        return streams;
     }
 
     /// Returns a selector in the form that the host accepts.

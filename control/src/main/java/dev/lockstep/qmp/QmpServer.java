@@ -163,6 +163,7 @@ public final class QmpServer implements AutoCloseable {
     public void offerVolumes(Volumes offered) {
         volumes = offered;
         VolumePolls.register(this, offered);
+        SharedConnection.offer(this);
         greeting = greetingLine();
     }
 
@@ -330,7 +331,7 @@ public final class QmpServer implements AutoCloseable {
         body.set("version", versionJson());
         body.putArray("capabilities");
         if (volumes != null) {
-            body.put(HAS_VOLUMES, true).put(HAS_VOLUME_IDS, true);
+            body.put(HAS_VOLUMES, true).put(HAS_VOLUME_IDS, true).put(SharedConnection.NAME, true);
         }
         return Json.line(greeting);
     }

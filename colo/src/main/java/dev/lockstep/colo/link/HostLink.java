@@ -9,6 +9,7 @@ import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.qmp.SharedConnection;
 import dev.lockstep.qmp.VolumePolls;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
@@ -117,6 +118,12 @@ public final class HostLink {
 
     private volatile boolean checksVolumeIds;
 
+    /// Carries the volumes' own commands, which may be slow and must not delay the polls.
+    private final SharedConnection commands;
+
+    /// Whether the last exchange has succeeded, and the host accepts `commands`.
+    private volatile boolean sharesCommands;
+
     // Used only by the link's thread.
     private boolean answered;
 
@@ -130,6 +137,7 @@ public final class HostLink {
 
     private HostLink(Destination destination) {
         this.destination = destination;
+        commands = new SharedConnection(destination.monitor());
         thread = Thread.ofPlatform()
                 .daemon()
                 .name("colo-host-link " + destination.monitor())
@@ -173,6 +181,20 @@ public final class HostLink {
         if (link.askedNanos.stream().anyMatch(asked -> System.nanoTime() - asked > SILENCE_NANOS)) {
             throw new IOException(peer.monitor() + " does not respond");
         }
+    }
+
+    /// Connects to the monitor of a peer's volume, for commands with short replies. If this process polls the peer's
+    /// host, the connections of all volumes share one socket.
+    public static QmpClient connect(Peer peer, Duration timeout) throws IOException, InterruptedException {
+        HostLink link = LINKS.get(new Destination(peer.monitor(), peer.tls()));
+        QmpClient.Listener deaf = new QmpClient.Listener() {};
+        return link == null || !link.sharesCommands
+                ? peer.connect(timeout, deaf)
+                : link.commands.connect(
+                        timeout,
+                        peer.tls().client(peer.monitor()),
+                        peer.selector().toString(),
+                        deaf);
     }
 
     /// A command that is repeated.
@@ -242,6 +264,7 @@ public final class HostLink {
             }
         } finally {
             disconnect();
+            commands.close();
         }
     }
 
@@ -281,6 +304,7 @@ public final class HostLink {
                 }
             }
             answered = true;
+            sharesCommands = connection.offersStreams();
             failing = false;
             fault = null;
             notifyEach(current, poll -> report(poll, begin, partial));
@@ -299,6 +323,8 @@ public final class HostLink {
 
     private void fail(List<Poll> current, IOException cause) {
         failing = true;
+        sharesCommands = false;
+        commands.retire();
         fault = answered ? String.valueOf(cause.getMessage()) : null;
         notifyEach(current, poll -> poll.listener.failed(cause));
     }

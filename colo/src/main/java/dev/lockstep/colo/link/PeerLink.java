@@ -230,7 +230,7 @@ final class PeerLink implements AutoCloseable {
             QmpClient current = client;
             if (!closed && (current == null || !current.isOpen())) {
                 HostLink.requireReachable(peer);
-                current = peer.connect(CONNECT_TIMEOUT, new QmpClient.Listener() {});
+                current = HostLink.connect(peer, CONNECT_TIMEOUT);
                 client = current;
             }
             if (closed || current == null) {

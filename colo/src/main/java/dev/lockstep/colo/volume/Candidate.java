@@ -231,7 +231,7 @@ final class Candidate implements HostLink.Listener {
     /// Returns a connection to the node's monitor, which the caller closes.
     QmpClient connect() throws IOException, InterruptedException {
         QmpClient open = spare.getAndSet(null);
-        return open != null && open.isOpen() ? open : peer.connect(POLL_TIMEOUT, new QmpClient.Listener() {});
+        return open != null && open.isOpen() ? open : HostLink.connect(peer, POLL_TIMEOUT);
     }
 
     private void closeSpare() {
