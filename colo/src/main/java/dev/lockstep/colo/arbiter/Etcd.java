@@ -53,6 +53,10 @@ public final class Etcd implements AutoCloseable {
 
     private final ArbiterOptions options;
 
+    /// The shortest time between two reloads of the certificates. A reload drops all connections, and their new
+    /// handshakes would slow an overloaded etcd further.
+    private static final long RELOAD_NANOS = Duration.ofSeconds(5).toNanos();
+
     /// Limit for one request to one member, from connecting to the last byte of the response.
     private final Duration timeout;
 
@@ -63,6 +67,9 @@ public final class Etcd implements AutoCloseable {
     private volatile String token = "";
 
     private volatile HttpClient http;
+
+    /// When `http` was last replaced.
+    private volatile long reloadedNanos = System.nanoTime() - RELOAD_NANOS;
 
     /// The member that responded last.
     private volatile Address preferred;
@@ -263,8 +270,10 @@ public final class Etcd implements AutoCloseable {
                 reasons.add("etcd at %s: %s".formatted(member, reason(e)));
             }
         }
-        if (options.certificates() != null) {
+        long now = System.nanoTime();
+        if (options.certificates() != null && now - reloadedNanos >= RELOAD_NANOS) {
             // The certificates may have been renewed.
+            reloadedNanos = now;
             HttpClient old = http;
             http = newHttpClient();
             old.shutdown();

@@ -83,6 +83,7 @@ final class PeerSessions {
 
     /// Connects to the disk of a session's secondary, and replicates all further writes to it.
     AttachedPeer attach(Nonce session, String member) throws BlockException {
+        SessionBurst.SHARED.attaching(System.nanoTime());
         RemoteDevice device = RemoteDevice.open(options(member, session.toString()), cause -> lost(session, cause));
         lock.lock();
         try {
@@ -178,7 +179,12 @@ final class PeerSessions {
             }
             resyncs.put(session, resync);
             applyResyncRate();
-            Thread.ofVirtual().name("colo-copy").start(() -> runResync(peer, resync));
+            Thread.ofVirtual().name("colo-copy").start(() -> {
+                if (!incomplete && peerRegions.isPresent()) {
+                    SessionBurst.SHARED.awaitEnd();
+                }
+                runResync(peer, resync);
+            });
         }));
     }
 

@@ -1,0 +1,46 @@
+package dev.lockstep.colo.primary;
+
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+
+/// Detects that many volumes of a host are attaching their secondaries, as after the loss of another host.
+///
+/// A surviving secondary accepts writes as soon as it is attached. Its resync can therefore wait, and leave the CPU to
+/// the volumes that do not serve yet. Thread-safe.
+final class SessionBurst {
+    /// The bursts of all volumes in this process.
+    static final SessionBurst SHARED = new SessionBurst();
+
+    /// A burst has at least this many attachments, each within [#GAP_NANOS] of the previous one.
+    static final int ATTACHMENTS_MIN = 5;
+
+    static final long GAP_NANOS = TimeUnit.MILLISECONDS.toNanos(300);
+
+    /// The longest that a resync waits.
+    private static final long DELAY_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
+
+    /// The latest attachments. A race between two of them only makes the count smaller.
+    private volatile Run run = new Run(0, 0);
+
+    private record Run(int attachments, long lastNanos) {}
+
+    /// Records that a primary begins to attach a secondary.
+    void attaching(long nanos) {
+        Run before = run;
+        run = new Run(nanos - before.lastNanos < GAP_NANOS ? before.attachments + 1 : 1, nanos);
+    }
+
+    /// Returns for how long the present burst lasts at least; 0 if there is none.
+    long remainingNanos(long nanos) {
+        Run now = run;
+        return now.attachments < ATTACHMENTS_MIN ? 0 : Math.max(0, now.lastNanos + GAP_NANOS - nanos);
+    }
+
+    /// Waits until there is no burst, for a limited time.
+    void awaitEnd() {
+        long deadline = System.nanoTime() + DELAY_NANOS_MAX;
+        for (long now = System.nanoTime(); now - deadline < 0 && remainingNanos(now) > 0; now = System.nanoTime()) {
+            LockSupport.parkNanos(this, remainingNanos(now));
+        }
+    }
+}

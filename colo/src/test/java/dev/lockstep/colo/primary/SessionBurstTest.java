@@ -1,0 +1,26 @@
+package dev.lockstep.colo.primary;
+
+import static dev.lockstep.colo.primary.SessionBurst.ATTACHMENTS_MIN;
+import static dev.lockstep.colo.primary.SessionBurst.GAP_NANOS;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import org.junit.jupiter.api.Test;
+
+class SessionBurstTest {
+    @Test
+    void only_many_attachments_in_quick_succession_delay_a_resync() {
+        SessionBurst burst = new SessionBurst();
+        long now = 0;
+        for (int i = 1; i < ATTACHMENTS_MIN; i++) {
+            burst.attaching(now += GAP_NANOS / 2);
+            assertEquals(0, burst.remainingNanos(now));
+        }
+
+        burst.attaching(now);
+        assertEquals(GAP_NANOS, burst.remainingNanos(now));
+        assertEquals(0, burst.remainingNanos(now += GAP_NANOS));
+
+        burst.attaching(now);
+        assertEquals(0, burst.remainingNanos(now));
+    }
+}
