@@ -36,7 +36,7 @@ final class ClusterShutdown implements AutoCloseable {
     /// Lets the reply to the last command leave the process.
     private static final Duration EXIT_DELAY = Duration.ofMillis(300);
 
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.cluster");
 
     private record Begin(
             @Argument(value = "Whether to power the guests off without a shutdown.", otherwise = "false")

@@ -28,7 +28,7 @@ import org.slf4j.LoggerFactory;
 /// stop at once, at least one therefore sees the other's announcement. This needs no etcd, and stores nothing.
 final class StopGate {
     private static final String COMMAND = "x-host-stop-state";
-    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+    private static final Logger LOG = LoggerFactory.getLogger("dev.lockstep.state.cluster");
 
     /// The pause is random, so that two hosts do not keep withdrawing for each other.
     private static final int PAUSE_MIN_MILLIS = 300;
