@@ -184,6 +184,7 @@ final class GuestAgent implements AutoCloseable {
                     openTunnel(view);
                 }
                 if (guest.hasInstance() && guest.host().equals(host.name()) && next.phase() == Guest.Phase.STARTING) {
+                    forgetLosses(guest);
                     // The restart may go to another host.
                     state.sync(guest.name());
                 } else if (guest.hasInstance() && next.phase() == Guest.Phase.OFF) {
@@ -212,9 +213,14 @@ final class GuestAgent implements AutoCloseable {
         };
     }
 
-    private Guest start(Guest guest) throws InterruptedException {
-        // A new instance has no caches, so earlier losses do not concern it.
+    /// Makes the volumes of a guest without an instance accept requests again, because no cache is left that a
+    /// loss of writes could concern.
+    private void forgetLosses(Guest guest) {
         guest.definition().volumes().forEach(volume -> host.volumes().setSupervised(volume, false));
+    }
+
+    private Guest start(Guest guest) throws InterruptedException {
+        forgetLosses(guest);
         try {
             if (!state.prepareStart(guest)) {
                 return guest;
