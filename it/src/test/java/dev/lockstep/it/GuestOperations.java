@@ -138,16 +138,20 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
         assertContinued(host, boot, writer, "service");
     }
 
-    /// Disconnects all hosts for longer than a request of another client would wait.
+    /// Disconnects all hosts for longer than a request of another client would wait. No request fails, which a disk
+    /// without an error policy depends on.
     void switchOutage() {
         Host host = host();
         String boot = guest.bootId(host);
         long writer = beginWriting(host, "switch");
+        // The hosts do not return to etcd at the same instant.
+        host.run("lockstep guest add %s --restart-after 30".formatted(guest.name()));
         hosts.forEach(each -> each.setConnected(false));
         await().during(Duration.ofSeconds(140))
                 .atMost(Host.TIMEOUT)
                 .pollInterval(Duration.ofSeconds(5))
                 .until(() -> host.attempt(runs(guest.name())).exit() == 0);
+        assertEquals("running", host.run("virsh domstate " + guest.name()));
         hosts.forEach(each -> each.setConnected(true));
         assertContinued(host, boot, writer, "switch");
     }

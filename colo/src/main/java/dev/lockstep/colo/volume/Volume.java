@@ -433,6 +433,11 @@ public final class Volume implements AutoCloseable {
             device = write ? client.writer(route) : route.reader(client.disk());
             return request.run(device, current.number());
         } catch (BlockException e) {
+            // A primary on this host holds a request only for a limited time, while it lacks replicas or its lease.
+            if (supervised && route.isLocal() && e.kind() == Kind.TIMEOUT) {
+                pause(route);
+                return false;
+            }
             if (device == null
                     ? e.kind() == Kind.DENIED || e.kind() == Kind.READ_ONLY
                     : route.confirmsFailure(device, e)) {

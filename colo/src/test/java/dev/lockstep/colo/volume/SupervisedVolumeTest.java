@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.machine.Identity;
@@ -43,7 +45,7 @@ class SupervisedVolumeTest {
 
         @Override
         public boolean isLocal() {
-            return false;
+            return true;
         }
 
         @Override
@@ -95,6 +97,25 @@ class SupervisedVolumeTest {
             route(HISTORY);
             request.get();
         }
+    }
+
+    @Test
+    void a_request_that_the_primary_has_held_too_long_is_sent_again() throws BlockException {
+        AtomicLong attempts = new AtomicLong();
+        BlockDevice holding = new FilterDevice(new Gate(new MemoryDevice(4096))) {
+            @Override
+            public void read(long offset, ByteBuffer target) throws BlockException {
+                if (attempts.incrementAndGet() < 3) {
+                    throw new BlockException(BlockException.Kind.TIMEOUT, "held");
+                }
+                child.read(offset, target);
+            }
+        };
+        volume.useRoute(new MemoryRoute(holding), HISTORY, Optional.empty(), System.nanoTime());
+        assertThrows(BlockException.class, this::read);
+        volume.setSupervised(true);
+        read();
+        assertEquals(3, attempts.get());
     }
 
     @Test
