@@ -51,7 +51,7 @@ public interface Side extends AutoCloseable {
     ///
     /// @param snapshot the snapshot's ID
     /// @param length 0 if the fault is not in a particular range
-    /// @param outcome one of the constants
+    /// @param outcome `damaged`, `differs`, `no-majority` or `repaired`
     /// @param members those whose copies are affected
     /// @hidden
     record SnapshotFault(String snapshot, long offset, long length, String outcome, List<String> members) {
@@ -69,6 +69,7 @@ public interface Side extends AutoCloseable {
     ///
     /// @param endBytes the offset at which the comparison ended, and the next one should begin
     /// @param votes one for each differing range, on a volume with more than two members; otherwise empty
+    /// @param snapshots the faults in the snapshots of a cluster's volume
     record Verified(
             long endBytes,
             long diskBytes,

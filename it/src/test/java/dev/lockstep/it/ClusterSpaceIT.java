@@ -86,6 +86,36 @@ class ClusterSpaceIT {
     }
 
     @Test
+    void full_pools_keep_their_snapshots_and_recover_when_one_is_deleted() throws Exception {
+        VolumeStatus created = cluster.on("a").create("vm1", VOLUME_BYTES, 3);
+        List<ReplicaNode> nodes = HOSTS.stream().map(this::node).toList();
+        TestSnapshots snapshots = TestSnapshots.on(cluster, "a");
+        try (RemoteDevice disk = cluster.open("a", "vm1")) {
+            fill(disk, 0, 12);
+            var _ = snapshots.create("vm1@old");
+            fill(disk, 0, 9);
+            var _ = snapshots.create("vm1@middle");
+            fill(disk, 0, 5);
+            var _ = snapshots.create("vm1@new");
+            assertRejected("No space left", () -> fill(disk, 0, 10));
+            assertRejected("No space left", () -> disk.discard(0, 12 * MIB));
+            assertEqualImages(created);
+
+            snapshots.delete("vm1@middle");
+            await().atMost(TestSnapshots.TIMEOUT).ignoreExceptions().untilAsserted(() -> fill(disk, 0, 7));
+            snapshots.assertFilled("vm1@old", 12, 12, 12, 12, 12, 12, 12, 12, 12, 12, 12, 12, 0);
+            snapshots.delete("vm1@old");
+            await().atMost(TestSnapshots.TIMEOUT).ignoreExceptions().untilAsserted(() -> fill(disk, 0, 14));
+        }
+        cluster.awaitHealthy("a");
+        snapshots.awaitHolders("vm1", "a", "b", "c");
+        for (String host : HOSTS) {
+            TestSnapshots.on(cluster, host).assertFilled("vm1@new", 5, 5, 5, 5, 5, 9, 9, 9, 9, 12, 12, 12, 0);
+        }
+        HOSTS.forEach(host -> assertSame(nodes.get(HOSTS.indexOf(host)), node(host)));
+    }
+
+    @Test
     void a_full_primary_hands_over_and_a_second_full_pool_only_fails_writes() throws Exception {
         VolumeStatus created = cluster.on("a").create("vm1", VOLUME_BYTES, 3);
         String first = Objects.requireNonNull(created.primary());

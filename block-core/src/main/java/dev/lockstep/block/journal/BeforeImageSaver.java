@@ -28,6 +28,9 @@ final class BeforeImageSaver {
     /// A write into a hole saves all holes in its window of 4 MiB, so that the next writes there need no sync.
     private static final int WINDOW_CLUSTERS = 1024;
 
+    private static final int SMALL_WRITE_BYTES = 128 << 10;
+    private static final int AHEAD_FRACTION = 64;
+
     /// The most steps that share a sync, which bounds the size of a segment.
     private static final int BATCH_STEPS_MAX = 64;
 
@@ -76,7 +79,7 @@ final class BeforeImageSaver {
     /// @param isZeroing whether the change is a zero or a discard, which leaves zeroes as they are
     void save(long offset, long length, boolean isZeroing) throws BlockException {
         ClusterBitmap saved = journal.chain().saved();
-        long to = end(saved, offset + length);
+        long to = end(saved, offset + length + (isZeroing ? 0 : aheadBytes(saved, offset, length)));
         for (long at = saved.nextClear(offset / CLUSTER_BYTES, to); at < to; at = saved.nextClear(at, to)) {
             long data = isZeroing ? skipZeroes(at, to) : at;
             long end = data > at ? data : Math.min(to, at + STEP_CLUSTERS);
@@ -86,6 +89,20 @@ final class BeforeImageSaver {
             }
             at = end;
         }
+    }
+
+    /// Returns how much to save behind a small write that continues a sequential stream, so that the next ones need no
+    /// sync. It is a fraction of what is saved directly before the write, which bounds the waste.
+    private static long aheadBytes(ClusterBitmap saved, long offset, long length) {
+        long at = Math.min(saved.size(), offset / CLUSTER_BYTES);
+        long ahead = 0;
+        for (long next = 1; length <= SMALL_WRITE_BYTES && next < STEP_CLUSTERS; next *= 2) {
+            if (at < next * AHEAD_FRACTION || !saved.allSet(at - next * AHEAD_FRACTION, at)) {
+                break;
+            }
+            ahead = next;
+        }
+        return ahead * CLUSTER_BYTES;
     }
 
     /// Returns the first cluster that may hold data, or any cluster before it.

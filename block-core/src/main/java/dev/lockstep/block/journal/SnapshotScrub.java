@@ -10,6 +10,7 @@ import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.journal.Chain.Link;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.NoSuchFileException;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
@@ -106,6 +107,13 @@ public final class SnapshotScrub {
                             work.add(new Work(new Piece(snapshot.id(), at, reached[0] - at), 1));
                         }
                     });
+        } catch (NoSuchFileException e) {
+            // A missing file is reported by its own verification. After a merge, the caller repeats the survey.
+            if (chain.segments(first, chain.epochEnd(first)).stream()
+                    .anyMatch(it -> journal.chain().segment(it.span().first()) == null)) {
+                throw e;
+            }
+            return end;
         } catch (BlockException e) {
             if (e.kind() != Kind.CORRUPT) {
                 throw e;

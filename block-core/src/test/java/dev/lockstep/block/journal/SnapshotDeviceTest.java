@@ -124,6 +124,23 @@ class SnapshotDeviceTest {
     }
 
     @Test
+    void small_sequential_writes_share_syncs_and_waste_little_space() throws Exception {
+        int clusters = 1024;
+        image.grow(2L * clusters * CLUSTER);
+        history.write(0, (int) image.size());
+        history.take("a");
+        int slow = 0;
+        for (long cluster = 0; cluster < clusters; cluster++) {
+            long before = journalBytes();
+            history.write(cluster * CLUSTER, CLUSTER);
+            slow += journalBytes() > before ? 1 : 0;
+        }
+        assertTrue(slow < clusters / 3, "syncs: " + slow);
+        assertTrue(journalBytes() < 1.05 * clusters * CLUSTER);
+        history.check();
+    }
+
+    @Test
     void holes_take_no_space_and_one_sync() throws Exception {
         history.take("a");
         long empty = journalBytes();

@@ -198,7 +198,8 @@ class SnapshotImportTest {
     }
 
     private static List<String> scrub(SnapshotDevice device) throws BlockException {
-        return new SnapshotScrub(device).check(0, device.size(), List.of()).damaged();
+        SnapshotScrub scrub = new SnapshotScrub(device);
+        return scrub.check(0, device.size(), scrub.survey(0).pieces()).damaged();
     }
 
     private static void flip(RecordedDirectory files, SnapshotDevice device, String id) throws IOException {
@@ -221,6 +222,7 @@ class SnapshotImportTest {
         assertFalse(member.device.list().getFirst().isIntact());
         fetch(new SnapshotExport(holder.device));
 
+        member.restart();
         // The last epoch needs the anchor.
         memberFiles.delete(
                 member.device.journal.chain().links().getLast().segment().span().fileName());

@@ -226,6 +226,17 @@ public final class DirectoryPool implements Pool {
 
     @Override
     public long usedBytes(VolumeRecord volume) throws IOException {
+        Path journal = home(volume).resolve("state.snapshots");
+        // A segment that is deleted meanwhile has the length 0.
+        return imageBytes(volume)
+                + (Files.isDirectory(journal)
+                        ? children(journal).stream()
+                                .mapToLong(file -> file.toFile().length())
+                                .sum()
+                        : 0);
+    }
+
+    private long imageBytes(VolumeRecord volume) throws IOException {
         Optional<Path> image = find(volume).map(Replica::image).filter(Files::isRegularFile);
         if (image.isEmpty()) {
             return 0;
@@ -239,7 +250,7 @@ public final class DirectoryPool implements Pool {
     @Override
     public boolean isThin(VolumeRecord volume) throws IOException {
         Optional<Path> adopted = find(volume).map(Replica::image).filter(Files::isSymbolicLink);
-        return adopted.isEmpty() || (Files.isRegularFile(adopted.get()) && usedBytes(volume) < volume.sizeBytes());
+        return adopted.isEmpty() || (Files.isRegularFile(adopted.get()) && imageBytes(volume) < volume.sizeBytes());
     }
 
     @Override

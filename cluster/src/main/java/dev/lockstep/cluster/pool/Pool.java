@@ -58,7 +58,7 @@ public interface Pool {
     /// Deletes the replica of a volume, if the pool has one.
     void delete(VolumeRecord volume) throws IOException;
 
-    /// Returns the space that the replica of a volume takes; 0 if there is none, or it is a block device.
+    /// Returns the space that the replica of a volume takes with its snapshots. A block device counts as 0.
     long usedBytes(VolumeRecord volume) throws IOException;
 
     /// Whether writes to the replica of a volume may allocate space. Those to a preallocated image or a block device

@@ -19,7 +19,8 @@ import java.util.stream.Stream;
 /// Keeps the cluster's own copying from filling a pool, and describes full pools for the status.
 final class ReplicaSpace {
     private static final String USAGE = "x-host-usage";
-    private static final String REMEDY = "add space, discard data (fstrim), or delete or move volumes";
+    private static final String REMEDY =
+            "add space, delete snapshots, discard data (fstrim), or delete or move volumes";
 
     /// The arguments of `x-host-usage`.
     ///

@@ -262,6 +262,7 @@ final class FullDisks {
                 "write",
                 offset,
                 length,
-                "No space left on %s; free space there, or discard data".formatted(String.join(" and ", names)));
+                "No space left on %s; free space there, delete snapshots, or discard data"
+                        .formatted(String.join(" and ", names)));
     }
 }

@@ -1,0 +1,166 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestSnapshots.MIB;
+import static dev.lockstep.it.TestSnapshots.TIMEOUT;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestInstance;
+import org.junit.jupiter.api.io.TempDir;
+
+/// The copies of snapshots, as replicas move and disks rot. The tests share a cluster, each with volumes of its own.
+@NeedsPeers
+@TestInstance(TestInstance.Lifecycle.PER_CLASS)
+class ClusterHistoryIT {
+    private static final List<String> HOSTS = List.of("a", "b", "c", "d");
+    private static final long SIZE = 8 * MIB;
+
+    private TestCluster cluster;
+
+    @BeforeAll
+    void start(@TempDir Path directory) throws Exception {
+        cluster = new TestCluster(directory, HOSTS.toArray(String[]::new));
+        JsonNode _ = cluster.on("a").configure(Json.object().put("scrub-interval", 0));
+    }
+
+    @AfterAll
+    void stop() {
+        cluster.close();
+    }
+
+    private TestSnapshots on(String host) {
+        return TestSnapshots.on(cluster, host);
+    }
+
+    private static List<String> secondaries(VolumeStatus volume) {
+        return TestCluster.members(volume).stream()
+                .filter(host -> !host.equals(volume.primary()))
+                .sorted()
+                .toList();
+    }
+
+    private static String[] holders(VolumeStatus volume) {
+        return TestCluster.members(volume).stream().sorted().toArray(String[]::new);
+    }
+
+    @Test
+    void snapshots_outlive_an_absence_and_all_original_hosts() throws Exception {
+        VolumeStatus volume = cluster.on("a").create("moved", SIZE, 2);
+        String first = Objects.requireNonNull(volume.primary());
+        String second = secondaries(volume).getFirst();
+        on(first).fill("moved", 1, 1, 1);
+        var _ = on(first).create("moved@one");
+        cluster.stop(second);
+        on(first).fill("moved", 2, 2);
+        var _ = on(first).create("moved@two");
+        // The resync skips this data, which has changed and changed back.
+        on(first).fill("moved", 1, 3);
+        var _ = cluster.start(second);
+        on(first).awaitHolders("moved", holders(volume));
+        on(second).assertFilled("moved@one", 1, 1, 1, 0);
+        on(second).assertFilled("moved@two", 2, 2, 1, 0);
+
+        List<String> others = new ArrayList<>(HOSTS);
+        others.removeAll(List.of(first, second));
+        var _ = cluster.on(first).move("moved", first, others.get(0));
+        cluster.awaitStored("moved", Set.of(second, others.get(0)));
+        on(first).fill("moved", 4, 4, 4, 4);
+        cluster.awaitVolume(first, "moved", VolumeStatus::settled);
+        var _ = cluster.on(first).move("moved", second, others.get(1));
+        cluster.awaitStored("moved", Set.copyOf(others));
+
+        on(first).awaitHolders("moved", others.toArray(String[]::new));
+        for (String host : others) {
+            on(host).assertFilled("moved@one", 1, 1, 1, 0);
+            on(host).assertFilled("moved@two", 2, 2, 1, 0);
+        }
+        assertEquals(List.of(), verify("moved", 0));
+    }
+
+    /// Runs `volume verify`, and returns the lines that report faults.
+    private List<String> verify(String volume, int status, String... options) {
+        List<String> arguments = new ArrayList<>(List.of("volume", "verify", volume));
+        arguments.addAll(List.of("--monitor", cluster.config("a").monitor().toString()));
+        arguments.addAll(List.of(options));
+        Peer.Result result = Tool.run(arguments.toArray(String[]::new));
+        assertEquals(status, result.exit(), result::toString);
+        return result.output()
+                .lines()
+                .filter(line -> line.matches("(\\S+@.*|\\d+ \\d+ .*)"))
+                .toList();
+    }
+
+    private Path home(String host, VolumeStatus volume) {
+        return cluster.pool(host).resolve(volume.name() + "@" + volume.id());
+    }
+
+    private static void rot(Path file, long offset) throws IOException {
+        try (var open = new RandomAccessFile(file.toFile(), "rw")) {
+            open.seek(offset);
+            open.writeBytes("rot");
+        }
+    }
+
+    private Path largestSegment(String host, VolumeStatus volume) throws IOException {
+        try (Stream<Path> files = Files.list(home(host, volume).resolve("state.snapshots"))) {
+            return files.max(Comparator.comparingLong(file -> file.toFile().length()))
+                    .orElseThrow();
+        }
+    }
+
+    @Test
+    void a_verification_repairs_rot_in_images_and_before_images_and_replaces_damaged_segments() throws Exception {
+        VolumeStatus volume = cluster.on("a").create("rotten", SIZE, 3);
+        String primary = Objects.requireNonNull(volume.primary());
+        String secondary = secondaries(volume).getFirst();
+        on("a").fill("rotten", 1, 1, 1, 1);
+        var _ = on("a").create("rotten@one");
+        rot(home(primary, volume).resolve("disk.raw"), MIB);
+        on("a").fill("rotten", 2, 2, 2);
+        var _ = on("a").create("rotten@two");
+        rot(home(primary, volume).resolve("disk.raw"), 3 * MIB);
+        rot(home(secondary, volume).resolve("disk.raw"), 3 * MIB + 8192);
+
+        String saved = "rotten@one %d 65536 %s ".formatted(MIB, primary);
+        assertTrue(verify("rotten", 1).contains(saved + "differs"));
+        List<String> repairs = verify("rotten", 0, "--repair");
+        assertEquals(3, repairs.size(), repairs::toString);
+        assertTrue(repairs.contains(saved + "repaired"));
+        assertEquals(List.of(), verify("rotten", 0));
+        assertCopies(volume);
+
+        rot(largestSegment(primary, volume), 100_000);
+        Files.delete(largestSegment(secondary, volume));
+        assertEquals(
+                Set.of("rotten@one %s damaged".formatted(primary), "rotten@one %s damaged".formatted(secondary)),
+                Set.copyOf(verify("rotten", 1)));
+        on("a").awaitHolders("rotten", holders(volume));
+        await().atMost(TIMEOUT).untilAsserted(() -> assertEquals(List.of(), verify("rotten", 0)));
+        assertCopies(volume);
+    }
+
+    private void assertCopies(VolumeStatus volume) throws IOException {
+        for (String host : holders(volume)) {
+            on(host).assertFilled("rotten@one", 1, 1, 1, 1, 0);
+            on(host).assertFilled("rotten@two", 2, 2, 2, 1, 0);
+        }
+    }
+}
