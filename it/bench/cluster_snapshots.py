@@ -240,7 +240,7 @@ def add_options(parser):
     parser.add_argument("--without-ceph", action="store_true")
 
 
-def measure(directory, options):
+def snapshots(directory, options):
     load = Load(options)
     ours = measure_ours(directory, load, options)
     os.sync()

@@ -281,14 +281,8 @@ class SnapshotPowerIT {
 
     /// Starts the hosts, and waits until nothing needs attention.
     private void boot() throws Exception {
-        Map<String, Future<Lockstep>> starts = new TreeMap<>();
-        drives.forEach((host, own) -> starts.put(
-                host,
-                background.submit(
-                        () -> own.start(List.of(), "cluster serve --config " + directory.resolve(host + ".host")))));
-        for (Map.Entry<String, Future<Lockstep>> start : starts.entrySet()) {
-            services.put(start.getKey(), start.getValue().get());
-        }
+        drives.forEach((host, own) -> services.put(
+                host, own.start(List.of(), "cluster serve --config " + directory.resolve(host + ".host"))));
         ClusterClient client = on("a").client();
         await().atMost(TIMEOUT).untilAsserted(() -> {
             var status = client.status();
