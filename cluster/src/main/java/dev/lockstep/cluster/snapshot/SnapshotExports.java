@@ -84,7 +84,7 @@ final class SnapshotExports implements Exports {
         return new Attachment(export.root(), () -> {
             entry.connections().remove(hangUp);
             if (entry.connections().isEmpty()) {
-                entry.reader().close();
+                entry.reader().release();
             }
         });
     }

@@ -31,7 +31,7 @@ import org.jspecify.annotations.Nullable;
 
 /// Reads a snapshot from one of its copies, and from another if that fails. Thread-safe.
 ///
-/// It opens a copy at the first request, and also at a request after [#close].
+/// It opens a copy at the first request, and at the first after [#release].
 final class SnapshotReader implements BlockDevice {
     private static final Duration TIMEOUT = Duration.ofSeconds(30);
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
@@ -74,6 +74,7 @@ final class SnapshotReader implements BlockDevice {
     private final Map<String, Long> lastFailures = new ConcurrentHashMap<>();
 
     private final AtomicLong failures = new AtomicLong();
+ private volatile boolean closed;
 
     /// @param remote whether to use other hosts. If not, a request fails at once without a copy on this one
     SnapshotReader(SnapshotHost host, Snapshot snapshot, boolean remote) {
@@ -120,6 +121,9 @@ final class SnapshotReader implements BlockDevice {
         long deadline = System.nanoTime() + TIMEOUT.toNanos();
         try {
             for (int attempt = 1; ; attempt++) {
+                if (closed) {
+                    throw new BlockException(BlockException.Kind.GONE, description() + " is closed");
+                }
                 ClusterView view = host.store().view();
                 VolumeRecord volume = new SnapshotIndex(view.catalog())
                         .volumeOf(snapshot)
@@ -161,6 +165,9 @@ final class SnapshotReader implements BlockDevice {
             throw e;
         } finally {
             used.leave();
+            if (closed) {
+                release();
+            }
         }
     }
 
@@ -211,9 +218,15 @@ final class SnapshotReader implements BlockDevice {
                 .withDeadlines(CONNECT_TIMEOUT, REQUEST_TIMEOUT));
     }
 
-    /// Releases the copy. It does not block.
+    /// Also ends the requests that wait for a copy. It does not block.
     @Override
     public void close() {
+        closed = true;
+        release();
+    }
+
+    /// Closes the copy once its requests have ended. It does not block.
+    void release() {
         Source last = source.getAndSet(null);
         if (last != null) {
             last.leave();
