@@ -15,6 +15,7 @@ import contextlib
 import json
 import os
 import pathlib
+import shutil
 import statistics
 import subprocess
 import threading
@@ -25,8 +26,8 @@ import pairs
 from clusters import Cluster
 
 MIB = 1 << 20
-LARGE_BYTES = 64 << 30
-WRITES = {"depth 32": ["--iodepth=32"], "flushed": ["--iodepth=1", "--fsync=1"]}
+LARGE_GIB_MAX = 64
+WRITES = {"depth 32": ["--iodepth=32", "--end_fsync=1"], "flushed": ["--iodepth=1", "--fsync=1"]}
 
 # A host counts as having clients for two seconds after the last one has gone, and a revert would wait for that.
 CLIENT_AGE_SECONDS = 2.5
@@ -39,8 +40,7 @@ def timed(work):
 
 
 def ratio(ours, base):
-    ratios = [one / other for one, other in zip(ours, base)]
-    return f"**{statistics.median(ratios):.2f}** ({min(ratios):.2f} to {max(ratios):.2f}); {statistics.median(ours):,.0f} IOPS"
+    return f"{pairs.ratio(ours, base)}; {statistics.median(ours):,.0f} IOPS"
 
 
 class Load:
@@ -121,7 +121,7 @@ class Ours:
                 base.append(self.load.random(self.use("plain"), *options)["iops"])
                 self.snapshot("first")
                 before = self.journal_bytes()
-                result = self.load.random(self.use("first"), *options, "--end_fsync=1")
+                result = self.load.random(self.use("first"), *options)
                 ours.append(result["iops"])
             self.cells[f"first writes, {title}"] = ratio(ours, base)
             self.snapshot("first")
@@ -169,7 +169,9 @@ class Ours:
 
 
 def measure_ours(directory, load, options):
-    cells, small, large = {}, f"{options.size} MiB", f"{LARGE_BYTES >> 30} GiB"
+    # A new replica must fit into the free space, although it is sparse.
+    large_gib = max(1, min(LARGE_GIB_MAX, shutil.disk_usage(directory).free >> 32))
+    cells, small, large = {}, f"{options.size} MiB", f"{large_gib} GiB"
     with Cluster(directory) as cluster:
         ours = Ours(cluster, load, cells)
         ours.create("plain", load.size, load.size)
@@ -182,8 +184,8 @@ def measure_ours(directory, load, options):
         ours.many(options.snapshots)
         ours.heap()
         ours.pause(small, load.size)
-        ours.pause(large, LARGE_BYTES)
-        ours.create("large", LARGE_BYTES, load.size)
+        ours.pause(large, large_gib << 30)
+        ours.create("large", large_gib << 30, load.size)
         ours.revert(small, "plain", load.size // 16)
         sources = {small: ours.revert(small, "plain", load.size), large: ours.revert(large, "large", load.size // 16)}
         for title, snapshot in sources.items():

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.guest.FrozenGuest;
 import dev.lockstep.cluster.snapshot.ReplicaCommands.Step;
 import java.io.IOException;
 import java.time.Duration;
+import java.time.InstantSource;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -124,7 +125,7 @@ record GroupCreation(
             step(() -> primaries.run(Step.PREPARE, version));
             try (FrozenGuest frozen = freezes && guest != null ? FrozenGuest.freeze(guest) : null) {
                 step(() -> primaries.run(Step.HOLD, 0));
-                timeMs = System.currentTimeMillis();
+                timeMs = InstantSource.system().millis();
                 step(() -> primaries.run(Step.CUT, 0));
                 if (frozen != null) {
                     frozen.thaw();

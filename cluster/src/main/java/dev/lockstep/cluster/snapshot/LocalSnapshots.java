@@ -10,6 +10,7 @@ import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.node.ReplicaSnapshots;
 import java.io.IOException;
 import java.time.Duration;
+import java.time.InstantSource;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -107,7 +108,7 @@ final class LocalSnapshots implements AutoCloseable {
                             volume.name(),
                             volume.id(),
                             held.sizeBytes(),
-                            System.currentTimeMillis(),
+                            InstantSource.system().millis(),
                             catalog.version(),
                             Snapshot.Owner.USER,
                             false,

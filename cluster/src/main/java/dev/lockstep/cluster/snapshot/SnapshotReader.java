@@ -74,7 +74,7 @@ final class SnapshotReader implements BlockDevice {
     private final Map<String, Long> lastFailures = new ConcurrentHashMap<>();
 
     private final AtomicLong failures = new AtomicLong();
- private volatile boolean closed;
+    private volatile boolean closed;
 
     /// @param remote whether to use other hosts. If not, a request fails at once without a copy on this one
     SnapshotReader(SnapshotHost host, Snapshot snapshot, boolean remote) {
