@@ -67,27 +67,6 @@ public record S3Settings(
         }
     }
 
-    /// Returns the values that are set, including the credentials, for [#fromMap].
-    public Map<String, String> toMap() {
-        Map<String, String> values =
-                new TreeMap<>(Map.of("region", region, "access-key", accessKey, "secret-key", secretKey));
-        values.compute("endpoint", (_, _) -> endpoint);
-        values.compute("session-token", (_, _) -> sessionToken);
-        values.compute("certificates", (_, _) -> certificates);
-        return values;
-    }
-
-    /// Reverses [#toMap]. Throws an [IllegalArgumentException] if a value is missing or malformed.
-    public static S3Settings fromMap(Map<String, String> values) {
-        return new S3Settings(
-                values.get("endpoint"),
-                values.getOrDefault("region", ""),
-                values.getOrDefault("access-key", ""),
-                values.getOrDefault("secret-key", ""),
-                values.get("session-token"),
-                values.get("certificates"));
-    }
-
     /// Returns the URL of a bucket, without a final slash and without the scheme's default port.
     public String url(String bucket) {
         if (endpoint != null) {
