@@ -37,7 +37,7 @@ class S3SettingsTest {
         Map<String, String> variables = new HashMap<>(Map.of("HOME", home.toString(), "AWS_PROFILE", "site"));
         S3Settings settings = S3Settings.fromEnvironment(variables);
         assertEquals(new S3Settings("https://localhost:443/", "eu-1", "id", "a=b#c", null, "pem"), settings);
-        
+
         assertEquals("https://localhost/b", settings.url("b"));
         assertEquals("https://localhost:443/ in eu-1", settings.toString());
 
