@@ -24,6 +24,9 @@ final class ReadinessWatch {
     private static final Syscall CONTROL = Syscall.ofInt("epoll_ctl");
     private static final Syscall WAIT = Syscall.ofInt("epoll_wait");
 
+    /// Guards `shared`.
+    private static final Object STARTING = new Object();
+
     private static @Nullable ReadinessWatch shared;
 
     private final Descriptor epoll;
@@ -38,13 +41,15 @@ final class ReadinessWatch {
     }
 
     /// Returns the watch of the process, which the first call starts.
-    static synchronized ReadinessWatch shared() throws IOException {
-        if (shared == null) {
-            ReadinessWatch watch = new ReadinessWatch();
-            Thread.ofPlatform().name("unix-listeners").daemon().start(watch::run);
-            shared = watch;
+    static ReadinessWatch shared() throws IOException {
+        synchronized (STARTING) {
+            if (shared == null) {
+                ReadinessWatch watch = new ReadinessWatch();
+                Thread.ofPlatform().name("unix-listeners").daemon().start(watch::run);
+                shared = watch;
+            }
+            return shared;
         }
-        return shared;
     }
 
     /// Runs an action once, when a descriptor is readable. The action must not block.

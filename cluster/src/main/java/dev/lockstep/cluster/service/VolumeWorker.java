@@ -58,6 +58,9 @@ final class VolumeWorker {
     private final VhostExport vhost;
     private final Loop loop;
 
+    /// Keeps the limits of an older view from replacing those of a newer one.
+    private final Object limiting = new Object();
+
     /// The volume that is served under the name; null if there is none.
     private volatile @Nullable VolumeRecord served;
 
@@ -96,12 +99,14 @@ final class VolumeWorker {
     }
 
     /// Applies the limits of the newest view to this host's clients. It does not block.
-    synchronized void applyLimits() {
-        Catalog catalog = host.store().view().catalog();
-        VolumeRecord volume = catalog.volumes().get(name);
-        if (volume != null) {
-            VolumeSettings settings = VolumeSettings.of(catalog, volume);
-            nodes.limit(volume.selector(), Limits.ofTotals(settings.iops(), settings.bytesPerSecond()));
+    void applyLimits() {
+        synchronized (limiting) {
+            Catalog catalog = host.store().view().catalog();
+            VolumeRecord volume = catalog.volumes().get(name);
+            if (volume != null) {
+                VolumeSettings settings = VolumeSettings.of(catalog, volume);
+                nodes.limit(volume.selector(), Limits.ofTotals(settings.iops(), settings.bytesPerSecond()));
+            }
         }
     }
 
