@@ -63,9 +63,15 @@ class FreezeHelperIT {
     }
 
     @Test
-    void a_failed_freeze_is_followed_by_a_thaw() throws Exception {
-        Process helper = freeze(600, "echo 'error: the agent is not responding' >&2; exit 1");
+    void a_failed_freeze_is_followed_by_thaws_until_one_succeeds() throws Exception {
+        Process helper = freeze(600, """
+            [ $2 = list ] && echo 6f1d3b0a-52c4-4e0b-9a57-0c1d2e3f4a5b && exit
+            grep -q list "${0%/*}/calls" && exit
+            echo 'error: the agent is not responding' >&2; exit 1""");
         assertEquals("the agent is not responding", helper.inputReader().readLine());
-        assertThawed(helper);
+        helper.waitFor();
+        assertEquals(
+                List.of("domfsfreeze", "domfsthaw", "list", "domfsthaw"),
+                Files.readAllLines(directory.resolve("calls")));
     }
 }
