@@ -12,7 +12,8 @@ import java.util.function.Predicate;
 /// Keeps the pinned backups, and those that a [Retention] selects. Each disk is counted separately, so that frequent
 /// backups of one disk do not displace those of another.
 ///
-/// @param forgotten the current names of the disks for which no backup is kept
+/// @param forgotten the current names of the disks for which no backup is kept. Of several disks with one
+///     name, the newest is not forgotten
 /// @hidden
 public record RetentionPolicy(Retention retention, ZoneId zone, List<String> forgotten) implements Pruner.Policy {
     @Override
@@ -24,9 +25,12 @@ public record RetentionPolicy(Retention retention, ZoneId zone, List<String> for
                     .forEach(disk -> byDisk.computeIfAbsent(disk.history(), _ -> new ArrayList<>())
                             .add(backup));
         }
-        manifest.heads().stream()
-                .filter(head -> forgotten.contains(head.name()))
-                .forEach(head -> byDisk.remove(head.history()));
+        for (String name : forgotten) {
+            List<Manifest.Disk> named = manifest.heads().stream()
+                    .filter(head -> head.name().equals(name))
+                    .toList();
+            named.stream().skip(named.size() > 1 ? 1 : 0).forEach(head -> byDisk.remove(head.history()));
+        }
         Set<Manifest.Backup> kept = new HashSet<>();
         byDisk.values().forEach(series -> kept.addAll(retention.select(series, Manifest.Backup::instant, zone)));
         return manifest.backups().stream()

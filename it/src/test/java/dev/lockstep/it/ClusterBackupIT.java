@@ -110,10 +110,26 @@ class ClusterBackupIT {
                 VolumeStatus _ = echo.client().resize("vm1", 9L * MIB);
                 echo.fill("vm1", 7, 7, 7, 7, 7, 7, 7, 7, 7);
                 assertFails(backup(fresh, "echo", "restore --volume vm1 " + repo), "Pass --force");
+                var _ = echo.create("vm1@before-restore-killed");
+                fresh.awaitAttention("echo", "a restore from a backup is under way or was interrupted");
                 backup(fresh, "echo", "restore --volume vm1 --at 1 --force " + repo)
                         .expectSuccess();
                 echo.assertFilled("vm1", 1, 0, 0, 0, 0, 0, 0, 0, 0);
                 assertEquals(List.of(), echo.list("vm1"));
+
+                int before = increments(vm1).size();
+                backup(fresh, "echo", "schedule set vm1 --every 300d --keep-last 1 " + repo)
+                        .expectSuccess();
+                await().atMost(TIMEOUT)
+                        .until(() -> echo.client()
+                                        .status()
+                                        .schedules()
+                                        .getFirst()
+                                        .runs()
+                                        .getFirst()
+                                        .lastSuccess()
+                                != null);
+                assertEquals(before + 1, increments(vm1).size(), "the last backup of the old volume is kept");
             }
         }
     }

@@ -92,11 +92,15 @@ record BackupJob(SnapshotHost host, Snapshots snapshots, Destinations destinatio
             Map<String, Integer> replicas = new HashMap<>();
             for (Snapshot snapshot : group.volumes()) {
                 VolumeRecord volume = index.requireVolume(snapshot);
+                Optional<String> restore = index.restoreNote(volume);
+                if (restore.isPresent()) {
+                    throw new IOException("%s: %s".formatted(volume.name(), restore.get()));
+                }
                 replicas.put(volume.name(), volume.replicas());
                 Optional<Snapshot> older = Optional.ofNullable(base).flatMap(id -> index.find(volume, id));
                 disks.add(new SnapshotBackup.Disk(
                         volume.name(),
-                        volume.name(),
+                        volume.id(),
                         devices.add(snapshots.open(snapshot)),
                         base,
                         older.isEmpty() ? null : changes(older.get(), snapshot, log)));

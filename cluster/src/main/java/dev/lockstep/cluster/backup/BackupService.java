@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.loop.Loop;
+import dev.lockstep.cluster.loop.PlatformCall;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
@@ -125,8 +126,8 @@ public final class BackupService implements AutoCloseable {
         var _ = destination.encryptionKey();
         Location root = destination.root();
         ObjectNode arguments = Json.object().put("id", id).put("destination", request.destination());
-        try (Repository repository = Repository.open(root, Repository.Access.CREATE, null)) {
-            arguments.put("repository", repository.manifest().repository());
+        try {
+            arguments.put("repository", identify(root, Repository.Access.CREATE));
         } catch (IOException e) {
             throw unusable(host.name(), destination, e);
         }
@@ -169,12 +170,20 @@ public final class BackupService implements AutoCloseable {
         }
     }
 
-    private void prepare(Prepare request) throws IOException {
-        Destination destination = parse(request.destination());
-        try (Repository repository = Repository.open(destination.root(), Repository.Access.WRITE, null)) {
-            if (!repository.manifest().repository().equals(request.repository())) {
-                throw new IOException("%s is another repository there".formatted(destination.repo()));
+    /// Opens a repository for writing, and returns its ID.
+    private static String identify(Location location, Repository.Access access)
+            throws IOException, InterruptedException {
+        return PlatformCall.await(() -> {
+            try (Repository repository = Repository.open(location, access, null)) {
+                return repository.manifest().repository();
             }
+        });
+    }
+
+    private void prepare(Prepare request) throws IOException, InterruptedException {
+        Destination destination = parse(request.destination());
+        if (!identify(destination.root(), Repository.Access.WRITE).equals(request.repository())) {
+            throw new IOException("%s is another repository there".formatted(destination.repo()));
         }
         destinations.put(request.id(), destination);
     }

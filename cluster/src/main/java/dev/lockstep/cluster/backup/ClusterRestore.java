@@ -17,6 +17,8 @@ import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.GuestDefinitions;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.snapshot.SnapshotIndex;
+import dev.lockstep.cluster.snapshot.SnapshotStatus;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -84,7 +86,13 @@ public final class ClusterRestore {
             create(List.of(part), () -> {});
         } else {
             verify(List.of(part));
-            withSnapshot(List.of(name), false, () -> overwrite(part));
+            String guest = part.existing().guest();
+            withSnapshot(List.of(name), guest != null, () -> {
+                if (guest != null) {
+                    discardLocalState(guest);
+                }
+                overwrite(part);
+            });
         }
     }
 
@@ -111,9 +119,7 @@ public final class ClusterRestore {
         ObjectNode request = Json.object().put("name", name).put("start", false).put("replace", existing.isPresent());
         withSnapshot(overwritten.stream().map(Part::volume).toList(), existing.isPresent(), () -> {
             if (existing.isPresent()) {
-                // This discards saved memory, which a failure must not leave to be resumed over other data.
-                JsonNode _ = client.execute(
-                        "guest-create", request.put("xml", describe(name).xml()));
+                discardLocalState(name);
             }
             create(fresh, () -> {
                 for (Part part : overwritten) {
@@ -125,6 +131,16 @@ public final class ClusterRestore {
             JsonNode _ = client.execute(
                     "guest-create", request.put("xml", xml).put("restart-after", saved.restartAfterSeconds()));
         });
+    }
+
+    /// Discards a stopped guest's saved memory and its host's copy of the firmware state, which would not match.
+    private void discardLocalState(String guest) throws IOException, InterruptedException {
+        JsonNode _ = client.execute(
+                "guest-create",
+                Json.object()
+                        .put("name", guest)
+                        .put("replace", true)
+                        .put("xml", describe(guest).xml()));
     }
 
     private GuestDefinitions.Stored describe(String guest) throws IOException, InterruptedException {
@@ -246,7 +262,7 @@ public final class ClusterRestore {
     ///
     /// @param inUse whether a guest has the volumes, which must not be started on a partial restore
     private void withSnapshot(List<String> volumes, boolean inUse, Step step) throws IOException, InterruptedException {
-        String suffix = "@before-restore-" + Names.randomId().substring(0, 8);
+        String suffix = "@" + SnapshotIndex.BEFORE_RESTORE + Names.randomId().substring(0, 8);
         List<String> names = volumes.stream().map(it -> it + suffix).toList();
         if (!names.isEmpty()) {
             ObjectNode arguments = Json.object();
@@ -267,8 +283,15 @@ public final class ClusterRestore {
                                             String.join(" and ", names)),
                             e);
         }
-        for (String name : names) {
-            JsonNode _ = client.execute("snapshot-delete", Json.object().put("name", name));
+        // Earlier attempts have left snapshots too.
+        for (String volume : volumes) {
+            for (SnapshotStatus snapshot : RecordJson.readAll(
+                    client.execute("snapshot-list", Json.object().put("name", volume)), SnapshotStatus.class)) {
+                if (snapshot.name().startsWith(SnapshotIndex.BEFORE_RESTORE)) {
+                    JsonNode _ = client.execute(
+                            "snapshot-delete", Json.object().put("name", volume + "@" + snapshot.name()));
+                }
+            }
         }
     }
 }

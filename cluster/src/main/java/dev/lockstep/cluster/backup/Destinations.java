@@ -1,11 +1,10 @@
 package dev.lockstep.cluster.backup;
 
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.file.IoPool;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.loop.PlatformCall;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -39,7 +38,7 @@ final class Destinations {
 
     private final SnapshotHost host;
     private final Path directory;
-    private final IoPool calls = new IoPool();
+
     private final Map<String, Destination> known = new ConcurrentHashMap<>();
 
     /// @param directory is created when it is needed
@@ -70,7 +69,7 @@ final class Destinations {
     }
 
     /// Returns this host's copy; empty if it has none, or cannot read it.
-    Optional<Destination> find(String id) {
+    Optional<Destination> find(String id) throws InterruptedException {
         Names.checkLabel("destination ID", id);
         try {
             if (!known.containsKey(id)) {
@@ -84,7 +83,7 @@ final class Destinations {
     }
 
     /// Keeps a destination. A host whose pool has failed still runs backups, and keeps it in memory.
-    void put(String id, Destination destination) {
+    void put(String id, Destination destination) throws InterruptedException {
         Names.checkLabel("destination ID", id);
         known.put(id, destination);
         try {
@@ -106,7 +105,7 @@ final class Destinations {
     }
 
     /// Deletes the files of all other destinations.
-    void retain(Set<String> ids) throws IOException {
+    void retain(Set<String> ids) throws IOException, InterruptedException {
         boolean _ = onPool(() -> {
             Instant oldest = Instant.now().minus(UNUSED_MIN);
             try (Stream<Path> files = Files.list(directory)) {
@@ -125,17 +124,11 @@ final class Destinations {
         });
     }
 
-    private interface PoolCall<T> {
-        T run() throws IOException;
-    }
-
-    private <T> T onPool(PoolCall<T> call) throws BlockException {
-        return calls.call(() -> {
-            try {
-                return call.run();
-            } catch (IOException e) {
-                throw new BlockException(BlockException.Kind.IO, directory + ": " + FileErrors.reason(e), e);
-            }
-        });
+    private <T> T onPool(PlatformCall<T> call) throws IOException, InterruptedException {
+        try {
+            return PlatformCall.await(call);
+        } catch (IOException e) {
+            throw new IOException(directory + ": " + FileErrors.reason(e), e);
+        }
     }
 }

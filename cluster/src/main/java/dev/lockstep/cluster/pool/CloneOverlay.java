@@ -9,13 +9,13 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
+import dev.lockstep.cluster.loop.PlatformCall;
 import dev.lockstep.colo.node.ImageLayer;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -52,7 +52,6 @@ public final class CloneOverlay implements ImageLayer, AutoCloseable {
     private final Pool.Replica replica;
     private final CloneSource source;
     private final UnaryOperator<Gate> reserve;
-    private final IoPool calls = new IoPool();
 
     /// Null until the node starts.
     private volatile @Nullable Gate image;
@@ -200,22 +199,15 @@ public final class CloneOverlay implements ImageLayer, AutoCloseable {
         source.close();
     }
 
-    private interface PoolCall<T> {
-        T run() throws IOException;
-    }
-
-    /// Runs a call on a platform thread, because a pool that hangs would pin a virtual one.
-    private <T> T onPool(PoolCall<T> call) throws BlockException {
-        return calls.call(() -> {
-            try {
-                return call.run();
-            } catch (IOException e) {
-                throw new BlockException(
-                        BlockException.Kind.IO,
-                        "cannot use the clone's map %s: %s".formatted(mapFile(), FileErrors.reason(e)),
-                        e);
-            }
-        });
+    private <T> T onPool(PlatformCall<T> call) throws IOException {
+        try {
+            return PlatformCall.await(call);
+        } catch (IOException e) {
+            throw new IOException("cannot use the clone's map %s: %s".formatted(mapFile(), FileErrors.reason(e)), e);
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new IOException("the use of %s was interrupted".formatted(mapFile()), e);
+        }
     }
 
     /// Closes the snapshot and the map, after the replica has stopped.

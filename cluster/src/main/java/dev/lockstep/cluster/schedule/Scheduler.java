@@ -34,7 +34,7 @@ public final class Scheduler implements AutoCloseable {
     /// The work of one kind of schedule.
     @FunctionalInterface
     public interface Job {
-        /// Executes one run, including the retention, on a virtual thread of its own.
+        /// Executes one run, including the retention, on a platform thread of its own.
         ///
         /// The thread is interrupted when the service stops, the schedule is removed, or another host takes the
         /// run over. A host that has lost its lease may learn that late, so a run must tolerate its successor.
@@ -57,7 +57,8 @@ public final class Scheduler implements AutoCloseable {
         Run(Task task, RunRecord.Claim claim, Job job) {
             this.task = task;
             this.claim = claim;
-            thread = Thread.ofVirtual().name(task.key()).unstarted(() -> execute(job));
+            // A run may block on a file system, such as a repository on NFS.
+            thread = Thread.ofPlatform().daemon().name(task.key()).unstarted(() -> execute(job));
         }
 
         private void execute(Job job) {

@@ -129,6 +129,7 @@ public record Copies(ClusterView view, Map<String, Map<String, Holdings>> report
                 .forEach((host, holdings) -> Optional.ofNullable(holdings.error())
                         .ifPresent(it -> notes.add("snapshots on %s: %s".formatted(host, it))));
         notes.addAll(Reverts.notes(view, volume));
+        new SnapshotIndex(view.catalog()).restoreNote(volume).ifPresent(notes::add);
         return notes;
     }
 

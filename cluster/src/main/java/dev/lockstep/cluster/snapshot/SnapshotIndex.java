@@ -29,6 +29,9 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public record SnapshotIndex(Catalog catalog) {
+    /// Begins the name of the snapshot that exists while a backup overwrites a volume.
+    public static final String BEFORE_RESTORE = "before-restore-";
+
     static final String COMPLETE = "snapshots/";
     static final String PENDING = "pending-snapshots/";
     static final String ABORTED = "aborted-snapshots/";
@@ -45,6 +48,16 @@ public record SnapshotIndex(Catalog catalog) {
                 .filter(it -> catalog.get(DELETED + it.key()).isEmpty())
                 .sorted(BY_AGE)
                 .toList();
+    }
+
+    /// Describes a restore from a backup that has not completed; empty if there is none.
+    public Optional<String> restoreNote(VolumeRecord volume) {
+        return of(volume).stream()
+                .filter(it -> it.name().startsWith(BEFORE_RESTORE))
+                .findFirst()
+                .map(it ->
+                        "a restore from a backup is under way or was interrupted, so do not use it; repeat the restore, or revert to %s and delete that snapshot"
+                                .formatted(it.fullName()));
     }
 
     /// Returns the snapshots of all volumes, by the volume's name and then oldest first.
