@@ -87,6 +87,10 @@ public final class ClusterRestore {
         } else {
             verify(List.of(part));
             String guest = part.existing().guest();
+            if (guest != null && !describe(guest).localDisks().isEmpty()) {
+                throw new IOException("the guest %s has disks outside the cluster. Run `lockstep guest import` first"
+                        .formatted(Names.quote(guest)));
+            }
             withSnapshot(List.of(name), guest != null, () -> {
                 if (guest != null) {
                     discardLocalState(guest);

@@ -139,12 +139,18 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state, Li
                 int seconds = Objects.requireNonNullElse(restartAfterSeconds, GuestDefinitions.RESTART_AFTER_DEFAULT);
                 // A definition that has yet to be applied would discard the saved memory.
                 LocalState local = new LocalState(
-                        host.name(), seen.saved(), false, List.of(), List.of(), "", seen.saved(), List.of());
+                        host.name(), seen.saved(), false, List.of(), List.of(), "", seen.saved(), false, List.of());
                 return catalog.add(view, Definition.of(domain, seconds), host.name(), start || active, local);
             }
             Definition old = known.get().definition();
             requireOwn(known.get(), domain);
-            LocalState local = GuestCatalog.localState(view, old.name()).orElse(LocalState.NONE);
+            LocalState local = GuestCatalog.localState(view, old.name()).orElse(LocalState.OLDER_RELEASE);
+            if (!active && !local.stranded().isEmpty()) {
+                throw new IOException(
+                        ("its last instance wrote %s to another image than its definition names. Name that"
+                                        + " image with `virsh edit` and start it, or give those writes up with `lockstep guest start --discard-local`")
+                                .formatted(String.join(", ", local.stranded())));
+            }
             return catalog.redefine(
                     view, known.get(), Definition.of(domain, old.restartAfterSeconds()), local.redefined());
         });

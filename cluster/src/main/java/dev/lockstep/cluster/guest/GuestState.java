@@ -129,14 +129,19 @@ final class GuestState {
                             next.memoryBytes(),
                             volumes,
                             stored.restartAfterSeconds()),
-                    observe(old, seen, next, live, foreign));
+                    observe(old, known.filter(LocalState::replaced).isPresent(), seen, next, live, foreign));
         });
         return current[0];
     }
 
     /// @param foreign the volumes that do not exist, or that belong to another guest
     private LocalState observe(
-            LocalState old, Inspection seen, DomainXml next, Optional<DomainXml> live, List<String> foreign) {
+            LocalState old,
+            boolean replaced,
+            Inspection seen,
+            DomainXml next,
+            Optional<DomainXml> live,
+            List<String> foreign) {
         List<String> notes = new ArrayList<>(next.warnings());
         List<String> stranded = old.stranded();
         String nvramFile = old.nvramFile();
@@ -155,6 +160,11 @@ final class GuestState {
                     .toList();
             notes.addAll(pendingChanges(next, live.get(), nvramFile));
         }
+        boolean hasWrongTpm = replaced && live.isPresent() && next.tpmVolume().isPresent();
+        if (hasWrongTpm) {
+            notes.add(
+                    "it was started through libvirt, without the TPM state of its volume, and the changes of its TPM are not kept; run `lockstep guest stop` and `lockstep guest start`");
+        }
         Set<String> disks = new TreeSet<>(stranded);
         Stream.concat(Stream.of(next), live.stream())
                 .flatMap(it -> it.writableDisks().stream())
@@ -165,11 +175,12 @@ final class GuestState {
         return new LocalState(
                 host.name(),
                 true,
-                old.ran() || live.isPresent(),
+                old.ran() || (live.isPresent() && !hasWrongTpm),
                 List.copyOf(disks),
                 stranded,
                 nvramFile,
                 seen.saved(),
+                replaced,
                 notes);
     }
 
@@ -228,7 +239,7 @@ final class GuestState {
             ClusterView _ = catalog.store()
                     .update(now -> GuestCatalog.localState(now, name)
                             .filter(it -> it.isAppliedOn(host.name()))
-                            .map(it -> GuestCatalog.put(new CatalogEdit(), now, name, it.withoutNvramFile()))
+                            .map(it -> GuestCatalog.put(new CatalogEdit(), now, name, it.prepared()))
                             .orElseGet(CatalogEdit::new));
         } finally {
             turn.release();

@@ -12,6 +12,8 @@ import java.util.List;
 /// @param stranded those of `disks` for which the next start would use another source
 /// @param nvramFile the file of UEFI variables that the instance uses instead of their volume; empty if none
 /// @param saved whether libvirt has a memory image from `virsh managedsave`
+/// @param replaced whether its volumes were filled from a snapshot or a backup, and no start has taken the
+///     state of its TPM from there yet
 /// @param notes further messages for the status
 record LocalState(
         String host,
@@ -21,9 +23,14 @@ record LocalState(
         List<String> stranded,
         String nvramFile,
         boolean saved,
+        boolean replaced,
         List<String> notes) {
     /// The state of a guest whose stored definition and volumes replace all that a host has.
-    static final LocalState NONE = new LocalState("", false, false, List.of(), List.of(), "", false, List.of());
+    static final LocalState NONE = new LocalState("", false, false, List.of(), List.of(), "", false, true, List.of());
+
+    /// The state of a guest that an earlier release has added, which stores none.
+    static final LocalState OLDER_RELEASE =
+            new LocalState("", false, false, List.of(), List.of(), "", false, false, List.of());
 
     LocalState {
         disks = List.copyOf(disks);
@@ -42,10 +49,11 @@ record LocalState(
 
     /// Returns the state after the stored definition has changed. Only the firmware files still count.
     LocalState redefined() {
-        return new LocalState(host, false, ran, List.of(), List.of(), nvramFile, false, List.of());
+        return new LocalState(host, false, ran, List.of(), List.of(), nvramFile, false, replaced, List.of());
     }
 
-    LocalState withoutNvramFile() {
-        return new LocalState(host, applied, ran, disks, stranded, "", saved, notes);
+    /// Returns the state once the host's firmware files match their volumes, just before a start.
+    LocalState prepared() {
+        return new LocalState(host, applied, ran, disks, stranded, "", saved, false, notes);
     }
 }

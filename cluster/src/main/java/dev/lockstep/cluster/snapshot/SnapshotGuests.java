@@ -77,6 +77,7 @@ record SnapshotGuests(GuestService service) {
 
     /// Discards a stopped guest's saved memory, which would not match a reverted disk.
     void discardMemory(ClusterView view, String guest) throws IOException, InterruptedException {
+        requireNoLocalDisks(view, guest);
         restore(definition(view, guest));
     }
 }

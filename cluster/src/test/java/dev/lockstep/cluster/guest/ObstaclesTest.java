@@ -51,7 +51,9 @@ class ObstaclesTest {
 
     @Test
     void an_unprotected_guest_stays_on_its_host_even_if_that_is_lost() {
-        records.put("guest-state/vm", new LocalState("a", true, true, List.of("vdb"), List.of(), "", false, List.of()));
+        records.put(
+                "guest-state/vm",
+                new LocalState("a", true, true, List.of("vdb"), List.of(), "", false, false, List.of()));
         assertTrue(obstacles(HOSTS).notes().getFirst().endsWith("Run `lockstep guest import` there"));
         Obstacles lost = obstacles(Set.of("b", "c"));
         assertEquals(Set.of("b", "c"), lost.hosts().keySet());
