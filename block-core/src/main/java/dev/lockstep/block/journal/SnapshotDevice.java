@@ -203,8 +203,7 @@ public final class SnapshotDevice extends FilterDevice {
     }
 
     /// Returns the next ranges that may differ between a snapshot and another one, or the image. They are ascending,
-    /// and
-    /// include the part by which the image has grown in between. The kind of each is `DATA`, whatever it holds.
+    /// and include the part by which the image has grown in between. The kind of each is `DATA`, whatever it holds.
     ///
     /// @param other the other snapshot, or null for the image
     /// @return at most 1,024 ranges from `offset` on; empty only if there are no more
@@ -243,8 +242,7 @@ public final class SnapshotDevice extends FilterDevice {
     }
 
     /// Deletes a snapshot durably, if it exists or is prepared. That needs no space. The space of the oldest snapshot
-    /// is
-    /// free on return; that of another one is freed by a merge in the background.
+    /// is free on return; that of another one is freed by a merge in the background.
     public void delete(String id) throws BlockException {
         journal.exclusively(() -> {
             Chain chain = journal.chain();

@@ -76,8 +76,7 @@ public final class Reserve {
     }
 
     /// Returns a guard that keeps the reserve from the replica's snapshots. Their copies from other replicas leave
-    /// twice
-    /// the reserve.
+    /// twice the reserve.
     ///
     /// @param pool measures the file system of the snapshots, which is not that of an adopted image
     public SpaceGuard guardSnapshots(Supplier<Pool.Space> pool) {

@@ -90,7 +90,7 @@ final class StopGate {
                         limit.toSeconds(),
                         logged);
             }
-            Thread.sleep(ThreadLocalRandom.current().nextInt(PAUSE_MIN_MILLIS, PAUSE_MAX_MILLIS));
+            Thread.sleep(Duration.ofMillis(ThreadLocalRandom.current().nextInt(PAUSE_MIN_MILLIS, PAUSE_MAX_MILLIS)));
         }
     }
 

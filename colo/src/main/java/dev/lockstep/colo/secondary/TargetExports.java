@@ -11,8 +11,8 @@ import dev.lockstep.nbd.Exports;
 import java.util.List;
 
 /// The replication target of a secondary: its disk, the checksums of that disk and its entry for repairs, as exports
-/// for the current
-/// session. Their names contain the session's number, so only the primary that has joined can open them.
+/// for the current session. Their names contain the session's number, so only the primary that has joined can open
+/// them.
 ///
 /// @hidden
 public final class TargetExports implements Exports {

@@ -49,8 +49,7 @@ public final class SharedServer {
     }
 
     /// Creates a server for the clients of a host, which ends with [#close]. After a cached read, its loops poll
-    /// briefly
-    /// for the next request, because a wake-up would take longer than the read.
+    /// briefly for the next request, because a wake-up would take longer than the read.
     public static SharedServer forHostClients(Address address, PairTls tls) {
         return new SharedServer(address, tls, false, ServerOptions.SPIN_ALONE);
     }
