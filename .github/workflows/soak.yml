@@ -30,6 +30,11 @@ jobs:
         with:
           distribution: temurin
           java-version: 25
+      # it/rigs/s3 installs MinIO with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: git config --system --add safe.directory '*'
       - run: ./verify --soak --shard ${{ matrix.part }}/${{ strategy.job-total }} --no-transfer-progress
         env:

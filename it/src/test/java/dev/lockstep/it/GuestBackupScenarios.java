@@ -65,8 +65,10 @@ record GuestBackupScenarios(List<Host> hosts, UefiGuest guest) {
 
     /// Wipes all hosts, forms a new cluster, and restores the guest of [#backUpAcrossFailover].
     void restoreOnNewCluster() {
-        hosts.forEach(host ->
-                host.run("systemctl kill -s KILL lockstep@cluster; systemctl disable --now lockstep@cluster etcd"));
+        hosts.forEach(host -> host.run("""
+            units='lockstep@cluster etcd'
+            systemctl disable $units; systemctl stop --no-block $units; systemctl kill -s KILL $units || :
+            systemctl stop $units; kill -KILL $(cat /run/libvirt/qemu/{vm1,vpn}.pid) || :"""));
         hosts.forEach(host -> host.run("""
             for domain in $(virsh list --all --name); do virsh destroy $domain || :; virsh undefine --keep-nvram $domain || :; done
             rm -rf /etc/lockstep/cluster.* /var/lib/lockstep/pool /var/lib/etcd/* /etc/systemd/system/etcd.service.d

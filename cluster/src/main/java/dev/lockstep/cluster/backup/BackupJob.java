@@ -3,8 +3,10 @@ package dev.lockstep.cluster.backup;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.RepositoryBusyException;
 import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.backup.SnapshotBackup;
+import dev.lockstep.backup.Verifier;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.bitmap.ClusterBitmap;
@@ -51,7 +53,7 @@ record BackupJob(SnapshotHost host, Snapshots snapshots, Destinations destinatio
     public void run(Schedule schedule, Target subject) throws IOException, InterruptedException {
         Consumer<String> log = message -> LOG.info("backup of {}: {}", subject, message);
         Destination destination = destinations.get(schedule.settings().getOrDefault(DESTINATION, ""));
-        try (Repository repository = destination.open(subject)) {
+        try (Repository repository = destination.open(subject, Repository.Access.CREATE)) {
             List<Manifest.Backup> earlier = repository.manifest().backups();
             String base = earlier.isEmpty() ? null : earlier.getLast().sourceId();
             deleteSnapshots(subject, base);
@@ -63,11 +65,31 @@ record BackupJob(SnapshotHost host, Snapshots snapshots, Destinations destinatio
             } finally {
                 deleteSnapshots(subject, base);
             }
+        }
+        try (Repository repository = destination.open(subject, Repository.Access.PRUNE)) {
+            prune(schedule, subject, repository, log);
+        } catch (RepositoryBusyException e) {
+            log.accept("pruning is left to the next run: " + e.getMessage());
+        }
+    }
+
+    private void prune(Schedule schedule, Target subject, Repository repository, Consumer<String> log)
+            throws IOException, InterruptedException {
+        try {
             new Pruner(repository, log)
                     .prune(new RetentionPolicy(
                             schedule.keep().retention(),
                             ZoneId.of(schedule.keep().zone()),
                             List.of()));
+        } catch (IOException e) {
+            Verifier verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
+            for (Manifest.Disk disk : repository.manifest().backups().getLast().disks()) {
+                if (verifier.damage(disk.file()) != null) {
+                    // Without a base, the next run starts a new chain.
+                    deleteSnapshots(subject, null);
+                }
+            }
+            throw e;
         }
     }
 

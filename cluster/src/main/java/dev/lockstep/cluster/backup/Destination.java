@@ -42,17 +42,13 @@ public record Destination(
         return Location.parse(repo, s3);
     }
 
-    /// Opens the repository of a volume or a guest for a backup and for pruning, and creates it if necessary.
-    Repository open(Target subject) throws IOException {
+    /// Opens the repository of a volume or a guest, and creates it for [Repository.Access#CREATE].
+    Repository open(Target subject, Repository.Access access) throws IOException {
         if (!Repository.exists(root())) {
             throw new IOException(
                     "%s has no manifest.json; mount its file system, or set the schedule again".formatted(repo));
         }
-        Location location = of(root(), subject);
-        if (!Repository.exists(location)) {
-            Repository.open(location, Repository.Access.CREATE, null).close();
-        }
-        return Repository.open(location, Repository.Access.PRUNE, encryptionKey());
+        return Repository.open(of(root(), subject), access, encryptionKey());
     }
 
     @Nullable
