@@ -185,15 +185,28 @@ class ClusterSystemIT {
 
     @Test
     @Order(61)
-    void a_scheduled_backup_brings_the_guest_back_on_a_new_cluster() {
-        GuestBackupScenarios backups = new GuestBackupScenarios(all(), uefi);
-        backups.backUpAcrossFailover();
-        backups.restoreOnNewCluster();
+    void the_guest_is_backed_up_on_a_schedule() {
+        new GuestBackupScenarios(all(), uefi).schedule();
     }
 
     @Test
     @SoakOnly
     @Order(62)
+    void the_schedule_continues_after_a_failover() {
+        new GuestBackupScenarios(all(), uefi).failOver();
+    }
+
+    @Test
+    @Order(63)
+    void a_backup_brings_the_guest_back_on_a_new_cluster() {
+        GuestBackupScenarios backups = new GuestBackupScenarios(all(), uefi);
+        backups.backUp();
+        backups.restoreOnNewCluster();
+    }
+
+    @Test
+    @SoakOnly
+    @Order(64)
     void a_forced_restore_replaces_the_guest() {
         new GuestBackupScenarios(all(), uefi).restoreOverGuest();
     }

@@ -30,32 +30,45 @@ record GuestBackupScenarios(List<Host> hosts, UefiGuest guest) {
         host.eventually("lockstep snapshot delete --guest vm1@template");
     }
 
-    /// Backs the guest up on a schedule, before and after its host is lost.
-    void backUpAcrossFailover() {
-        Host dead = awaitHost(guest);
-        dead.run(
+    /// Sets a schedule, and waits for the first backup.
+    void schedule() {
+        Host first = awaitHost(guest);
+        first.run(
                 "install -d -m 700 -o lockstep /share/backups; (umask 077; od -An -N32 -tx1 /dev/urandom | tr -d ' \\n' >/share/backup.key)");
         hosts.forEach(host -> host.run("""
             ln -sf /share/backup.key .
             echo /share/backups %1$s none bind >>/etc/fstab; systemctl daemon-reload; mount --mkdir %1$s""".formatted(REPOSITORY)));
-        guest.write(dead, "first");
-        dead.run(GUIDE.get("lockstep backup schedule set --all")
+        guest.write(first, "first");
+        first.run(GUIDE.get("lockstep backup schedule set --all")
                 .replace("--all", "--guest vm1")
                 .replace("1d", "20s")
-                .replace("--keep-daily", "--keep-last"));
-        dead.eventually(listed("full"));
+                .replace("--keep-daily 7", "--keep-last 99"));
+        first.eventually(listed("full"));
+    }
+
+    /// Takes the next backup of the [#schedule].
+    void backUp() {
+        Host host = awaitHost(guest);
+        guest.write(host, "second");
+        host.run(GUIDE.get("lockstep backup schedule run"));
+        assertTrue(host.run(GUIDE.get("lockstep backup schedule list")).contains("guest vm1"));
+        assertEquals("4", host.run(listed("full") + " -c"), "only the first backup of the four volumes is full");
+        host.run(
+                "exec 3<>/dev/tcp/127.0.0.1/10903; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; grep 'success_age_seconds{.*backup' <&3");
+    }
+
+    /// Cuts the power of the guest's host, and waits until another has continued the [#schedule].
+    void failOver() {
+        Host dead = awaitHost(guest);
 
         dead.cutPower();
         Host heir =
                 awaitHost(guest, hosts.stream().filter(it -> !it.equals(dead)).toList());
         guest.assertHas(heir, "first");
-        guest.write(heir, "second");
-        heir.run(GUIDE.get("lockstep backup schedule run"));
-        assertTrue(heir.run(GUIDE.get("lockstep backup schedule list")).contains("guest vm1"));
-        assertEquals("4", heir.run(listed("full") + " -c"), "only the first backup of the four volumes is full");
-        heir.run(
-                "exec 3<>/dev/tcp/127.0.0.1/10903; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3; grep 'success_age_seconds{.*backup' <&3");
+        String last = heir.run(listed("incremental") + " -c || :");
+        heir.eventually("(( $(%s -c) > %s ))".formatted(listed("incremental"), last));
         dead.powerOn();
+        heir.run(Guide.read("cluster").get("lockstep cluster status --wait"));
     }
 
     private static String listed(String type) {
@@ -63,7 +76,7 @@ record GuestBackupScenarios(List<Host> hosts, UefiGuest guest) {
                 .formatted(REPOSITORY, type);
     }
 
-    /// Wipes all hosts, forms a new cluster, and restores the guest of [#backUpAcrossFailover].
+    /// Wipes all hosts, forms a new cluster, and restores the guest of [#backUp].
     void restoreOnNewCluster() {
         hosts.forEach(host -> host.run("""
             units='lockstep@cluster etcd'
