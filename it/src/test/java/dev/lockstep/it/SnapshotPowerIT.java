@@ -181,7 +181,7 @@ class SnapshotPowerIT {
                 }
             } catch (IOException _) {
                 // A host has lost its power.
-                Thread.sleep(100);
+                Thread.sleep(Duration.ofMillis(100));
             }
         }
         return null;

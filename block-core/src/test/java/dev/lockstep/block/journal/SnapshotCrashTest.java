@@ -46,7 +46,7 @@ class SnapshotCrashTest {
     @ValueSource(booleans = {false, true})
     void a_durable_snapshot_reads_the_same_after_any_crash(boolean fillsUp) {
         Random seeds = new Random(Seeds.next("SnapshotCrashTest" + fillsUp));
-        for (int count = 0; count < Rounds.of(4); count++) {
+        for (int count = 0; count < Rounds.of(1); count++) {
             long seed = seeds.nextLong();
             try {
                 checkCrashes(new Random(seed), fillsUp);

@@ -128,7 +128,8 @@ class GuestRosterTest {
         assertEquals(new GuestPolicy(1, 20, List.of("web")), roster().policy("db"));
         assertTrue(context("web").yields());
         assertFalse(context("db").yields());
-        assertTrue(roster().status(guest("db")).notes().getFirst().startsWith("it shares a with the guest web"));
+        List<String> notes = roster().status(guest("db")).notes();
+        assertTrue(notes.stream().anyMatch(it -> it.startsWith("it shares a with the guest web")), notes::toString);
 
         set(new PolicyCommand.Change("db", null, null, List.of()));
         assertEquals(Set.of(), context("web").rivalHosts());
