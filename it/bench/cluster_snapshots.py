@@ -204,7 +204,7 @@ def measure_ceph(directory, load, options):
             return name
 
         def allocated():
-            return json.loads(peer.run_tool("ceph", "daemon", peer.run / "osd.0.asok", "perf", "dump"))["bluestore"]["bluestore_allocated"]
+            return json.loads(peer.run_tool("ceph", "daemon", peer.run / "osd.0.asok", "perf", "dump"))["bluestore"]["allocated"]
 
         load.fill(peer, load.size)
         bases = {title: [load.random(peer, *more)["iops"] for _ in range(load.rounds)] for title, more in WRITES.items()}
