@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.BlockDevice;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
@@ -113,7 +114,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         exports = new NodeExports(options, hosting, monitor, nodes, this::actor);
         resources.add(exports::closeTarget);
         host = new SecondaryExecutor.Host(nodes, monitor, exports.target(), exports::targetServer, this::post);
-        path = new DataPath(options, journal.disk(), host, watch, this::resyncRate, rebuildLimit);
+        path = new DataPath(options, image(), host, watch, this::resyncRate, rebuildLimit);
         resources.add(this);
         Step first = firstStep();
         if (first.node().membership().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
@@ -126,7 +127,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         serve(first.node());
     }
 
-    private Step firstStep() throws IOException {
+    /// Returns the disk for a new path. A resize replaces the concatenation of several disks, which have no journal.
+private BlockDevice image() { return journal.device().isPresent() ? journal.disk() : nodes.disk(); }
+
+private Step firstStep() throws IOException {
         if (stateFile.enrolment().isPresent()) {
             MemberRules.check(options, stateFile.enrolment().get());
         }
@@ -385,7 +389,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// Builds a new path. A node that cannot do so enters the state `failed`.
     private void replacePath(ReplicaState node) throws IOException {
         try {
-            path = new DataPath(options, journal.disk(), host, watch, this::resyncRate, rebuildLimit);
+            path = new DataPath(options, image(), host, watch, this::resyncRate, rebuildLimit);
             serve(node);
         } catch (IOException e) {
             post(new Event.Failed(0, Event.FailureSource.STATE_FILE, String.valueOf(e.getMessage())));
