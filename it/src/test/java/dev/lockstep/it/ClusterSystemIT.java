@@ -85,6 +85,7 @@ class ClusterSystemIT {
     }
 
     @Test
+    @SoakOnly
     @Order(3)
     void the_firmware_state_follows_a_migration() {
         state().migrate();
@@ -97,6 +98,7 @@ class ClusterSystemIT {
     }
 
     @Test
+    @SoakOnly
     @Order(5)
     void saved_memory_is_resumed() {
         state().resumeSavedMemory();
@@ -178,6 +180,7 @@ class ClusterSystemIT {
     }
 
     @Test
+    @SoakOnly
     @Order(60)
     void a_clone_has_the_disks_and_the_firmware_state_of_its_snapshot() {
         new GuestBackupScenarios(all(), uefi).startClone();
@@ -311,6 +314,7 @@ class ClusterSystemIT {
     }
 
     @Test
+    @SoakOnly
     @Order(106)
     void an_incomplete_shutdown_of_the_cluster_is_reported_and_cancelled() {
         Host host = guestHost();

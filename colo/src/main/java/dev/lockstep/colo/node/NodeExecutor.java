@@ -1,7 +1,7 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.block.BlockDevice;
 import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
@@ -128,9 +128,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     }
 
     /// Returns the disk for a new path. A resize replaces the concatenation of several disks, which have no journal.
-private BlockDevice image() { return journal.device().isPresent() ? journal.disk() : nodes.disk(); }
+    private BlockDevice image() {
+        return journal.device().isPresent() ? journal.disk() : nodes.disk();
+    }
 
-private Step firstStep() throws IOException {
+    private Step firstStep() throws IOException {
         if (stateFile.enrolment().isPresent()) {
             MemberRules.check(options, stateFile.enrolment().get());
         }
