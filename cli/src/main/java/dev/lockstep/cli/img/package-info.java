@@ -2,7 +2,7 @@
 /// output, JSON and exit statuses.
 ///
 /// [ImgCommand] has one class for each subcommand. [ImageArguments] specifies an image and [Images]
-/// opens it. [Sizes], [JsonOutput] and [TextOutput] format output as qemu-img does. [PercentProgress]
+/// opens it. [JsonOutput] and [TextOutput] format output as qemu-img does. [PercentProgress]
 /// reports progress, and [Interruption] cleans up after Ctrl-C.
 ///
 /// `info` reads only the header, so it works on an image with a missing backing file or corrupt tables.
