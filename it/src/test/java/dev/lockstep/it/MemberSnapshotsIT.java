@@ -212,7 +212,7 @@ final class MemberSnapshotsIT {
             writes.release(1 << 20);
             crash.get();
         }
-        until(() -> victim.replica(VOLUME).isEmpty());
+        victim.stopReplica(VOLUME);
         assertEquals(
                 Optional.empty(), replica(primary()).membership().orElseThrow().revertTo());
     }
