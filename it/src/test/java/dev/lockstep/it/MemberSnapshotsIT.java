@@ -202,7 +202,7 @@ final class MemberSnapshotsIT {
             until(writes::hasQueuedThreads);
             assertThrows(BlockException.class, () -> RemoteDevice.open(RemoteOptions.of(victim.export(VOLUME))));
             Future<?> crash = background.submit(() -> {
-                node.crash();
+                victim.crash();
                 return null;
             });
             revert.get();
@@ -212,7 +212,6 @@ final class MemberSnapshotsIT {
             writes.release(1 << 20);
             crash.get();
         }
-        victim.stopReplica(VOLUME);
         assertEquals(
                 Optional.empty(), replica(primary()).membership().orElseThrow().revertTo());
     }
