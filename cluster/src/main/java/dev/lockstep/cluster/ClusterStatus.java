@@ -3,6 +3,7 @@ package dev.lockstep.cluster;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
 import java.util.stream.Stream;
@@ -15,6 +16,8 @@ import org.jspecify.annotations.Nullable;
 /// @param planner the host that plans; null if there is none
 /// @param rebuildBytesPerSecond the rate at which each host sends rebuilds; null for no limit
 /// @param attention what an operator should look at, one message each; empty in a healthy cluster
+/// @param problems the same, grouped by cause and worst first, and the notices
+/// @param etcd null from a host of an earlier release
 ///
 /// @hidden
 public record ClusterStatus(
@@ -28,16 +31,46 @@ public record ClusterStatus(
         List<VolumeStatus> volumes,
         List<GuestStatus> guests,
         List<ScheduleStatus> schedules,
-        List<String> attention) {
+        List<String> attention,
+        List<Problem> problems,
+        @Nullable EtcdHealth etcd) {
     public ClusterStatus {
-        // The service of an earlier release reports none.
+        // The service of an earlier release reports neither.
         schedules = Objects.requireNonNullElse(schedules, List.of());
+        problems = Objects.requireNonNullElseGet(
+                problems,
+                () -> attention.stream().map(it -> Problem.warning("other", it)).toList());
+    }
+
+    /// Returns the status with further problems. Their messages need attention, except those of notices.
+    public ClusterStatus withProblems(List<Problem> further) {
+        List<String> messages = further.stream()
+                .filter(it -> it.severity() != Problem.Severity.NOTICE)
+                .map(Problem::message)
+                .toList();
+        return with(schedules, etcd, messages, further);
+    }
+
+    /// Returns the status with the health of etcd, whose warnings need attention.
+    public ClusterStatus withEtcd(EtcdHealth health) {
+        List<Problem> further = health.warnings().stream()
+                .map(it -> Problem.warning("etcd", it))
+                .toList();
+        return with(schedules, health, health.warnings(), further);
     }
 
     /// Returns the status with schedules, whose notes need attention.
     public ClusterStatus withSchedules(List<ScheduleStatus> all) {
-        List<String> notes = Stream.concat(attention.stream(), all.stream().flatMap(it -> it.notes().stream()))
-                .toList();
+        List<String> notes = all.stream().flatMap(it -> it.notes().stream()).toList();
+        return with(
+                all,
+                etcd,
+                notes,
+                notes.stream().map(it -> Problem.warning("schedule", it)).toList());
+    }
+
+    private ClusterStatus with(
+            List<ScheduleStatus> all, @Nullable EtcdHealth health, List<String> messages, List<Problem> further) {
         return new ClusterStatus(
                 id,
                 host,
@@ -49,7 +82,11 @@ public record ClusterStatus(
                 volumes,
                 guests,
                 all,
-                notes);
+                Stream.concat(attention.stream(), messages.stream()).toList(),
+                Stream.concat(problems.stream(), further.stream())
+                        .sorted(Comparator.comparing(Problem::severity))
+                        .toList(),
+                health);
     }
 
     /// The status of a host that has not been removed.

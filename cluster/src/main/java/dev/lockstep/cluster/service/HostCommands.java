@@ -3,6 +3,7 @@ package dev.lockstep.cluster.service;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.Problem;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterSettings;
@@ -181,7 +182,10 @@ final class HostCommands {
         Map<String, HostReport> reports = peers.reports(view);
         return new StatusBuilder(
                         host.withNewestRecords(view), reports, host.config().export())
-                .cluster(host.name(), host.fault(view), guests.status(view), etcd.notes(view, reports.keySet()))
+                .cluster(host.name(), host.fault(view), guests.status(view))
+                .withProblems(etcd.notes(view, reports.keySet()).stream()
+                        .map(note -> Problem.warning("etcd", note))
+                        .toList())
                 .withSchedules(scheduler.status(view));
     }
 

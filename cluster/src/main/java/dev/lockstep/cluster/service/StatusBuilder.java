@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.Problem;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -54,7 +55,7 @@ final class StatusBuilder {
     /// Returns the status of the cluster.
     ///
     /// @param hostFault why this host can change nothing; null if it can
-    ClusterStatus cluster(String self, @Nullable String hostFault, List<GuestStatus> guests, List<String> etcdNotes) {
+    ClusterStatus cluster(String self, @Nullable String hostFault, List<GuestStatus> guests) {
         String fault = hostFault == null ? null : withRemedy(hostFault);
         Catalog catalog = view.catalog();
         List<VolumeStatus> volumes =
@@ -67,7 +68,6 @@ final class StatusBuilder {
                         "the catalog key %s is invalid (%s); correct it in etcd".formatted(Names.quote(key), reason)));
         catalog.presentHosts().forEach(host -> attention.addAll(hostNotes(host)));
         attention.addAll(LinkWatch.notes(view, reports.keySet()));
-        attention.addAll(etcdNotes);
         ClusterShutdown.note(view).ifPresent(attention::add);
         volumes.forEach(volume ->
                 volume.notes().forEach(note -> attention.add("volume %s: %s".formatted(volume.name(), note))));
@@ -85,7 +85,9 @@ final class StatusBuilder {
                 volumes,
                 guests,
                 List.of(),
-                attention);
+                attention,
+                attention.stream().map(it -> Problem.warning("other", it)).toList(),
+                null);
     }
 
     /// Corrects the advice in a fault if `cluster recover` would be rejected, because it cannot read every pool.
