@@ -54,6 +54,8 @@
     <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow</lockstep.jvm.flags>
     <!-- Most JVMs of the build and the tests exit before C2 pays off, so they use C1 only. EndToEndIT and the soak use both. -->
     <lockstep.jit>-XX:TieredStopAtLevel=1</lockstep.jit>
+    <!-- The options of the JVM that runs a module's unit tests. -->
+    <lockstep.test.options>${lockstep.jit}</lockstep.test.options>
     <!-- The default test tier. ./verify sets this for the other tiers; see CONTRIBUTING.md. -->
     <excludedGroups>peers,root,slow,soak</excludedGroups>
     <!-- A test that takes longer fails with a thread dump. -->
@@ -297,7 +299,7 @@
           <artifactId>maven-surefire-plugin</artifactId>
           <version>3.5.4</version>
           <configuration>
-            <argLine>@{argLine} ${lockstep.jvm.flags} ${lockstep.jit}</argLine>
+            <argLine>@{argLine} ${lockstep.jvm.flags} ${lockstep.test.options}</argLine>
             <trimStackTrace>false</trimStackTrace>
             <properties>
               <configurationParameters>${lockstep.junit}</configurationParameters>
@@ -424,8 +426,12 @@
       </properties>
     </profile>
     <profile>
-      <!-- ./verify runs the static checks in a second Maven process, at the same time as the tests. -->
+      <!-- ./verify runs the static checks and the tests marked @CpuOnly in a second Maven process, at the same time as the other tests. -->
       <id>checks</id>
+      <properties>
+        <!-- Those tests run long enough to gain from C2. -->
+        <lockstep.test.options>-XX:+UseSerialGC</lockstep.test.options>
+      </properties>
       <build>
         <directory>${project.basedir}/target/checks</directory>
       </build>

@@ -94,7 +94,7 @@
             </goals>
             <configuration>
               <executable>${lockstep.java}</executable>
-              <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/StartCaches.java" "${project.build.directory}/start" "@${project.basedir}/src/build/java.options" -Djava.library.path="${project.build.directory}/native/META-INF/native" -cp "${project.build.directory}/lockstep.jar:${project.build.directory}/lib/*"</commandlineArgs>
+              <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/StartCaches.java" "${project.build.directory}/start" "@${project.basedir}/src/build/java.options" ${lockstep.jit} -Djava.library.path="${project.build.directory}/native/META-INF/native" -cp "${project.build.directory}/lockstep.jar:${project.build.directory}/lib/*"</commandlineArgs>
               <outputFile>${project.build.directory}/start/caches.log</outputFile>
               <successCodes>
                 <successCode>0</successCode>

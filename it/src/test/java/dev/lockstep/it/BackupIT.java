@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import org.junit.jupiter.api.Order;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
@@ -24,6 +25,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// `lockstep backup` as a process: signals, hooks, `serve`, S3, read-only storage and a server on another host.
 @NeedsPeers
+@Order(1)
 class BackupIT {
     private static final String NBD = "nbd -t -f raw -k @/nbd --monitor unix:@/mon @/disk.raw";
     private static final String RUN = "backup run --repo @/repo --monitor unix:@/mon";

@@ -9,7 +9,6 @@ import dev.lockstep.block.NeedsRoot;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.awaitility.core.ThrowingRunnable;
@@ -106,7 +105,7 @@ class ManualIT {
     }
 
     private static void eventually(ThrowingRunnable assertion) {
-        await().pollInterval(Duration.ofMillis(20)).atMost(Lockstep.RUN_LIMIT).untilAsserted(assertion);
+        await().atMost(Lockstep.RUN_LIMIT).untilAsserted(assertion);
     }
 
     private static String anyNumbers(String text) {

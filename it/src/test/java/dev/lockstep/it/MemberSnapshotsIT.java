@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import org.junit.jupiter.api.Order;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
@@ -54,6 +55,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Takes one volume's snapshots through an absent member, a failover, a rebuild and an interrupted revert, on four
 /// hosts in this JVM.
 @NeedsPeers
+@Order(1)
 final class MemberSnapshotsIT {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final String VOLUME = "vm1";

@@ -178,7 +178,6 @@ final class Pair implements AutoCloseable {
     /// Waits until a node is in the given state.
     static void awaitState(String monitor, String state) {
         await().atMost(Duration.ofMinutes(1))
-                .pollInterval(Duration.ofMillis(20))
                 .untilAsserted(() -> {
                     JsonNode status = status(monitor);
                     assertEquals(state, status.get("state").asText(), status::toString);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import org.junit.jupiter.api.Order;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
@@ -46,6 +47,7 @@ import org.junit.jupiter.params.provider.FieldSource;
 /// Additions pass. Each test leaves the names that it saw in `target/interfaces-KIND.txt`, from
 /// which a release's list is made. `-Dlockstep.launcher=FILE` tests another build.
 @Slow
+@Order(1)
 class ReleaseCompatibilityIT {
     private static final Path RECORDS = Lockstep.ROOT.resolve("it/api");
     private static final Path LAUNCHER = Path.of(System.getProperty("lockstep.launcher", Lockstep.ROOT + "/lockstep"));

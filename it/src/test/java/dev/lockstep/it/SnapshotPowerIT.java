@@ -4,6 +4,7 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import org.junit.jupiter.api.Order;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Rounds;
@@ -47,6 +48,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// A writer stores each number first in `left` and then in `right`, and never flushes. A snapshot is one instant
 /// if `left` has the same numbers as `right`, or one more.
 @NeedsRoot
+@Order(1)
 class SnapshotPowerIT {
     private static final List<String> HOSTS = List.of("a", "b", "c");
     private static final List<String> VOLUMES = List.of("left", "right");

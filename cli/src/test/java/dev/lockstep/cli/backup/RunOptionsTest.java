@@ -24,6 +24,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.util.Base64;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -38,6 +39,9 @@ import org.junit.jupiter.params.provider.ValueSource;
 class RunOptionsTest {
     private static final int CLUSTER = 64 << 10;
     private static final int SIZE = 64 * CLUSTER;
+
+    /// Counts as random, in hexadecimal and in binary. Any other key takes 2 s for each image that is opened.
+    private static final String RANDOM_KEY = "00ff9c1be47a3d05c8b2619f4ed3a7702c8e55f1b6094ad8e3176cfa92bd4038";
 
     @TempDir
     Path tempDir;
@@ -57,8 +61,7 @@ class RunOptionsTest {
         Backups backups = backups(SIZE);
         backups.compress = kind.equals("compressed");
         // The key is binary, so its passphrase is in Base64. The manual's example has a text key.
-        byte[] bytes = new byte[32];
-        bytes[1] = -1;
+        byte[] bytes = HexFormat.of().parseHex(RANDOM_KEY);
         Path key =
                 Files.write(tempDir.resolve("passphrase"), Base64.getEncoder().encode(bytes));
         if (kind.equals("encrypted")) {
@@ -107,8 +110,8 @@ class RunOptionsTest {
     @Test
     void an_encrypted_repository_accepts_only_its_key() throws Exception {
         Backups backups = backups(CLUSTER + 512);
-        String key = "--key-file=" + Files.writeString(tempDir.resolve("key"), "k".repeat(32));
-        String wrong = "--key-file=" + Files.writeString(tempDir.resolve("wrong"), "k".repeat(32) + "\n");
+        String key = "--key-file=" + Files.writeString(tempDir.resolve("key"), RANDOM_KEY);
+        String wrong = "--key-file=" + Files.writeString(tempDir.resolve("wrong"), RANDOM_KEY + "\n");
         try (ServedDisks disks = new ServedDisks(tempDir, "a.raw")) {
             String monitor = "--monitor=" + disks.address;
             backups.assertFails("together", "run", monitor, "--encrypt");

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -27,6 +28,7 @@ import org.junit.jupiter.api.Test;
 
 /// Random histories of a cluster. [SimulatedCluster] checks at each step that no needed copy is deleted and that a
 /// volume has one primary; each history must converge once its faults end.
+@CpuOnly
 class PlannerSimulationTest {
     private static final int STEPS = 80;
 

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -25,6 +26,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 /// and [SimulatedSnapshots] and [SimulatedReverts] those for snapshots.
 ///
 /// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history of a test and prints it.
+@CpuOnly
 class MemberSimulationTest {
     private static final int MOVES = 1_000;
     private static final long SEED = Seeds.get();
