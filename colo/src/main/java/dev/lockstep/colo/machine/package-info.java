@@ -1,4 +1,5 @@
-/// The state machine of a replicated volume: every replication decision, as pure functions without I/O.
+/// The state machine of a replicated volume, as pure functions without I/O. It decides on roles, sessions, members and
+/// which disks must complete a write. The runtime decides what a resync copies, and how a write on full disks ends.
 ///
 /// `Machine.step` takes a [ReplicaState], an [Event] and a [StepInput], and returns the next state and
 /// a list of [Action]s. The runtime carries the actions out and reports their outcomes as events. The
