@@ -323,7 +323,7 @@ class ClusterSystemIT {
         Peer.Result late = host.attempt("lockstep cluster shutdown --timeout 0");
         assertEquals(1, late.exit());
         assertTrue(late.errors().contains("vm1 is still running"), late.errors());
-        assertRejected(host, "start vm1", "the cluster is shutting down");
+        GuestRejections.assertRejected(host, "start vm1", "the cluster is shutting down");
         host.run("systemctl start lockstep-guest.socket");
         host.eventually("lockstep guest list | grep -E '^vm1 +stopped'");
         host.run("lockstep cluster shutdown --cancel");
@@ -370,34 +370,7 @@ class ClusterSystemIT {
     @Test
     @Order(109)
     void bad_requests_are_rejected() throws IOException {
-        Host host = guestHost();
-        String volume = DISK;
-        String file = "<disk type='file'><source file='/share/guest.raw'/><target dev='vdb'/></disk>";
-        assertRejected(host, "add missing", "failed to get domain 'missing'");
-        assertRejected(host, "start missing", "there is no such guest");
-        assertRejected(host, "migrate vm1 delta", "there is no host 'delta'");
-        for (Map.Entry<String, String> disks : Map.of(
-                        volume + file,
-                        "its writable disk vdb is not a volume",
-                        volume.replace("'vm1'", "'none'"),
-                        "there is no volume 'none'",
-                        volume,
-                        "the guest 'vm1' uses the volume vm1")
-                .entrySet()) {
-            String domain = CounterGuest.domain(disks.getKey())
-                    .replace(">vm1<", ">a &lt;b&amp;$(c)<")
-                    .replace("6f1d", "0000");
-            Files.writeString(host.file("root/other.xml"), domain);
-            host.run("virsh define other.xml");
-            assertRejected(host, "add 'a <b&$(c)'", disks.getValue());
-        }
-        assertEquals(1, Json.parse(host.run("lockstep guest list --json")).size());
-    }
-
-    private static void assertRejected(Host host, String arguments, String cause) {
-        Peer.Result result = host.attempt("lockstep guest " + arguments);
-        assertEquals(1, result.exit());
-        assertTrue(result.errors().contains(cause), result.errors());
+        GuestRejections.assertAll(guestHost(), DISK);
     }
 
     @Test

@@ -46,7 +46,11 @@ class ShardsTest {
         assertTrue(workflow.contains("part: [1, 2, 3, 4, 5, 6, 7, 8]\n"), workflow);
         Map<Integer, Integer> totals =
                 assignments(8).stream().collect(groupingBy(Assignment::part, summingInt(Assignment::seconds)));
-        assertTrue(Collections.max(totals.values()) < 1.5 * Collections.min(totals.values()), totals::toString);
+        // A class cannot be divided, so the longest one may exceed the other parts.
+        int longestClass = assignments(1).getFirst().seconds();
+        assertTrue(
+                Collections.max(totals.values()) <= Math.max(longestClass, 1.5 * Collections.min(totals.values())),
+                totals::toString);
     }
 
     @ParameterizedTest

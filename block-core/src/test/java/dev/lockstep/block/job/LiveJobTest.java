@@ -50,128 +50,7 @@ import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests how a block job handles failed requests, and commands in each of its states.
-class LiveJobTest {
-    private static final int UNIT = 64 << 10;
-    private static final int SIZE = 6 * UNIT;
-    private static final Duration AWAIT_TIMEOUT = Duration.ofMinutes(1);
-
-    private final Graph graph = new Graph();
-    private final byte[] expected = new byte[SIZE];
-    private final ReadyListener listener = new ReadyListener();
-    private FaultDevice source;
-    private FaultDevice target;
-    private Duration timeout = AWAIT_TIMEOUT;
-
-    @SuppressWarnings("NullAway.Init") // job() makes it
-    private Node disk;
-
-    @SuppressWarnings("NullAway.Init") // job() makes it
-    private Node copy;
-
-    @SuppressWarnings("NullAway.Init") // job() makes it
-    private Gate guest;
-
-    /// The job types under test.
-    enum JobType {
-        MIRROR,
-        BACKUP,
-        STREAM,
-        MERGE
-    }
-
-    @BeforeEach
-    void make() throws BlockException {
-        new Random(3).nextBytes(expected);
-        Arrays.fill(expected, UNIT, 2 * UNIT, (byte) 0);
-        source = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
-        target = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
-        source.write(0, ByteBuffer.wrap(expected), WriteFlag.NONE);
-    }
-
-    private Node node(String name, BlockDevice device, Map<String, Gate> children) throws BlockException {
-        Node node = new Node(name, "memory", "", device, children);
-        graph.add(node);
-        return node;
-    }
-
-    private LiveJob job(JobType kind, JobTerms terms) throws BlockException {
-        disk = node("disk", source, Map.of());
-        LiveOptions options = options();
-        LiveWork work = switch (kind) {
-            case MIRROR -> {
-                copy = node("copy", target, Map.of());
-                guest = graph.connect(disk, "guest", Access.shared(false));
-                yield new MirrorWork(options, disk, copy, MirrorOptions.BACKGROUND);
-            }
-            case BACKUP -> {
-                copy = node("copy", target, Map.of());
-                guest = graph.connect(disk, "guest", Access.shared(false));
-                BackupWork backup = new BackupWork(options, disk, copy, false, false, 0);
-                try (Change change =
-                        graph.change(AWAIT_TIMEOUT, backup.touched().toArray(Node[]::new))) {
-                    backup.begin(change);
-                    change.commit();
-                }
-                yield backup;
-            }
-            case STREAM -> {
-                Gate below = graph.connect(disk, "overlay", Access.shared(true));
-                copy = node("copy", overlay(below, target), Map.of("backing", below));
-                guest = graph.connect(copy, "guest", Access.shared(false));
-                yield new StreamWork(options, copy, false, () -> {});
-            }
-            case MERGE -> {
-                copy = node("copy", target, Map.of());
-                Gate below = graph.connect(copy, "overlay", Access.shared(true));
-                BufferOverlay top = overlay(below, source);
-                top.write(0, ByteBuffer.wrap(expected), WriteFlag.NONE);
-                Node above = node("top", top, Map.of("backing", below));
-                guest = graph.connect(above, "guest", Access.shared(true));
-                yield new MergeWork(options, above, copy, () -> {});
-            }
-        };
-        return new LiveJob("j", kind.name(), terms, work, listener);
-    }
-
-    private LiveOptions options() {
-        return new LiveOptions(graph, "j", LiveOptions.ALL, LiveOptions.Requests.near(1, 2), "", timeout);
-    }
-
-    private static BufferOverlay overlay(Gate below, BlockDevice store) {
-        return new BufferOverlay("overlay", below, store, UNIT, ByteBudget.unlimited());
-    }
-
-    /// A disk that fails to write its metadata on close.
-    private static final class FailsOnClose extends FilterDevice {
-        FailsOnClose(BlockDevice disk) {
-            super(new Gate(disk));
-        }
-
-        @Override
-        public void close() throws BlockException {
-            throw new BlockException(Kind.IO, "no table was written");
-        }
-    }
-
-    private static void awaitStatus(LiveJob job, Status... any) {
-        Set<Status> wanted = EnumSet.copyOf(Arrays.asList(any));
-        await().atMost(AWAIT_TIMEOUT).until(() -> wanted.contains(job.status()));
-    }
-
-    private static JobTerms onError(OnError what) {
-        return new JobTerms(true, false, 0, what, what, null);
-    }
-
-    private static JobTerms waiting() {
-        return new JobTerms(false, false, 0, OnError.REPORT, OnError.REPORT, null);
-    }
-
-    private static byte[] bytes(Gate device) throws BlockException {
-        ByteBuffer bytes = ByteBuffer.allocate(SIZE);
-        device.read(0, bytes);
-        return bytes.array();
-    }
-
+class LiveJobTest extends JobFixture {
     /// Fails the k-th request to the source or target, for every k until the job ends before reaching it.
     @ParameterizedTest
     @EnumSource
@@ -269,19 +148,6 @@ class LiveJobTest {
         assertTrue(job.isCancelled());
     }
 
-    @Test
-    void a_mirror_that_is_cancelled_before_its_target_is_flushed_was_never_ready() throws Exception {
-        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.FLUSH));
-        LiveJob job = job(JobType.MIRROR, waiting());
-        job.start();
-        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
-        assertEquals(Status.RUNNING, job.status());
-        job.cancel(true);
-        held.remove();
-        job.awaitEnd();
-        assertFalse(listener.ready);
-    }
-
     /// Sends every command to a job in one state. Only the commands valid in that state are accepted.
     @Slow
     @ParameterizedTest
@@ -320,77 +186,6 @@ class LiveJobTest {
                 graph.remove(node);
             }
         }
-    }
-
-    @Test
-    void a_mirror_cannot_be_cancelled_during_its_switch() throws Exception {
-        LiveJob job = job(JobType.MIRROR, waiting());
-        driveTo(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
-        expected[0]++;
-        guest.write(0, ByteBuffer.wrap(expected, 0, 1), WriteFlag.NONE);
-        FaultDevice.Rule held = source.add(Fault.hold().on(Operation.READ));
-        job.finish();
-        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
-        assertThrows(BlockException.class, () -> job.cancel(true));
-        held.remove();
-        job.awaitEnd();
-        assertFalse(job.isCancelled());
-        assertNull(job.error());
-        assertEquals(copy, graph.target(guest));
-        assertArrayEquals(expected, bytes(guest));
-    }
-
-    /// The guest writes next to the range being copied, within the same target cluster.
-    @Test
-    void a_mirror_with_large_clusters_contains_concurrent_writes() throws Exception {
-        disk = node("disk", source, Map.of());
-        Gate nothing = new Gate(new MemoryDevice(SIZE));
-        BufferOverlay large = new BufferOverlay("large", nothing, target, 4 * UNIT, ByteBudget.unlimited());
-        copy = node("copy", large, Map.of());
-        guest = graph.connect(disk, "guest", Access.shared(false));
-        LiveWork work = new MirrorWork(options(), disk, copy, MirrorOptions.WRITE_BLOCKING);
-        LiveJob job = new LiveJob("j", "mirror", waiting(), work, new ReadyListener());
-        job.start();
-        awaitStatus(job, Status.READY);
-        FaultDevice.Rule held = target.add(Fault.hold().on(Operation.WRITE).times(1));
-        guest.discard(0, UNIT);
-        await().atMost(AWAIT_TIMEOUT).until(() -> held.hits() > 0);
-        guest.write(3 * UNIT, ByteBuffer.wrap(new byte[] {1, 2, 3}), WriteFlag.NONE);
-        held.remove();
-        await().atMost(AWAIT_TIMEOUT).until(job::isSynced);
-        job.cancel(false);
-        awaitStatus(job, Status.PENDING);
-        job.finish();
-        job.awaitEnd();
-        assertArrayEquals(bytes(guest), bytes(new Gate(large)));
-    }
-
-    @Test
-    void the_final_copy_of_a_mirror_is_marked_in_the_target_bitmaps() throws Exception {
-        LiveJob job = job(JobType.MIRROR, waiting());
-        driveTo(job, Status.PENDING, source.add(Fault.hold().on(Operation.READ)));
-        copy.bitmaps().add("b", UNIT, false);
-        guest.write(0, ByteBuffer.wrap(expected, 0, 1), WriteFlag.NONE);
-        job.finish();
-        job.awaitEnd();
-        assertEquals(1, copy.bitmaps().existing("b").bits().count());
-    }
-
-    @Test
-    void a_mirror_away_from_a_failing_disk_succeeds() throws Exception {
-        Node failing = node("failing", new FailsOnClose(source), Map.of());
-        graph.leaveToUsers(failing);
-        copy = node("copy", target, Map.of());
-        guest = graph.connect(failing, "guest", Access.shared(false));
-        LiveWork work = new MirrorWork(options(), failing, copy, MirrorOptions.BACKGROUND);
-        LiveJob job = new LiveJob("j", "mirror", onError(OnError.REPORT), work, new ReadyListener());
-        job.start();
-        awaitStatus(job, Status.READY);
-        job.complete();
-        job.awaitEnd();
-        assertNull(job.error());
-        assertEquals(List.of(copy), graph.nodes());
-        assertArrayEquals(expected, bytes(guest));
     }
 
     @Test
@@ -475,33 +270,6 @@ class LiveJobTest {
         Gate _ = graph.connect(copy, "device", new Access(true, Sharing.NOBODY));
         assertThrows(BlockException.class, () -> new MergeWork(options(), top, copy, () -> {}));
         assertEquals(List.of(copy, top), graph.nodes());
-    }
-
-    /// @param held keeps the job from being ready
-    private static void driveTo(LiveJob job, Status snapshot, FaultDevice.Rule held) throws BlockException {
-        job.start();
-        if (snapshot == Status.RUNNING) {
-            return;
-        } else if (snapshot == Status.PAUSED) {
-            job.pause();
-            held.remove();
-            awaitStatus(job, Status.PAUSED);
-            return;
-        }
-        held.remove();
-        awaitStatus(job, Status.READY, Status.PENDING);
-        if (snapshot == Status.STANDBY) {
-            job.pause();
-        } else if (snapshot != Status.READY) {
-            if (job.status() == Status.READY) {
-                job.complete();
-            }
-            awaitStatus(job, Status.PENDING);
-            if (snapshot == Status.CONCLUDED) {
-                job.finish();
-            }
-        }
-        awaitStatus(job, snapshot);
     }
 
     private static void apply(LiveJob job, Verb verb) throws BlockException {
