@@ -177,11 +177,10 @@ final class Pair implements AutoCloseable {
 
     /// Waits until a node is in the given state.
     static void awaitState(String monitor, String state) {
-        await().atMost(Duration.ofMinutes(1))
-                .untilAsserted(() -> {
-                    JsonNode status = status(monitor);
-                    assertEquals(state, status.get("state").asText(), status::toString);
-                });
+        await().atMost(Duration.ofMinutes(1)).untilAsserted(() -> {
+            JsonNode status = status(monitor);
+            assertEquals(state, status.get("state").asText(), status::toString);
+        });
     }
 
     /// Cuts the network between the nodes.

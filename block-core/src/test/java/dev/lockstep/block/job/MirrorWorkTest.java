@@ -2,52 +2,27 @@ package dev.lockstep.block.job;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
-import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.bitmap.ClusterBitmap;
-import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.fault.Fault;
 import dev.lockstep.block.filter.fault.Fault.Operation;
 import dev.lockstep.block.filter.fault.FaultDevice;
-import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Access;
-import dev.lockstep.block.graph.Access.Sharing;
-import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.job.LiveJob.IoStatus;
 import dev.lockstep.block.job.LiveJob.Status;
-import dev.lockstep.block.job.LiveJob.Verb;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.ByteBudget;
 import java.nio.ByteBuffer;
-import java.time.Duration;
-import java.util.Arrays;
-import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Random;
-import java.util.Set;
-import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.stream.Stream;
-import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.EnumSource;
-import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests how a mirror becomes ready, copies concurrent writes, and switches to its target.
 class MirrorWorkTest extends JobFixture {

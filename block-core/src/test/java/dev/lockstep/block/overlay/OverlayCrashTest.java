@@ -3,8 +3,8 @@ package dev.lockstep.block.overlay;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
