@@ -244,8 +244,7 @@ final class VhostUserServerTest extends VhostFixture {
         assertEquals(flushed ? OK : IOERR, guest.write(0, 2));
         assertEquals(flushed ? 2 : -1, guest.read(0));
 
-        guest.reset();
-        guest.connect(socket);
+        stopAndReset();
         assertEquals(flushed ? 2 : 1, guest.read(0));
     }
 
@@ -267,11 +266,15 @@ final class VhostUserServerTest extends VhostFixture {
         }
         assertEquals(flushed ? 1 : -1, guest.read(0));
 
-        // A queue that still runs would store the flag again after the reset.
+        stopAndReset();
+        assertEquals(1, guest.read(0));
+    }
+
+    /// Stops the queues before the reset, as QEMU does: one that still runs would store its flags again.
+    private void stopAndReset() throws IOException {
         guest.migrate();
         guest.reset();
         guest.connect(socket);
-        assertEquals(1, guest.read(0));
     }
 
     @Test
