@@ -7,15 +7,20 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.EncryptionKey;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.s3.S3Settings;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.backup.ClusterRestore;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
@@ -27,6 +32,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.CancellationException;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -110,12 +116,13 @@ class ClusterBackupIT {
                 VolumeStatus _ = echo.client().resize("vm1", 9L * MIB);
                 echo.fill("vm1", 7, 7, 7, 7, 7, 7, 7, 7, 7);
                 assertFails(backup(fresh, "echo", "restore --volume vm1 " + repo), "Pass --force");
-                var _ = echo.create("vm1@before-restore-killed");
+                var _ = echo.create("vm1@before-restore-by-user");
+                interruptRestore(fresh, vm1);
                 fresh.awaitAttention("echo", "a restore from a backup is under way or was interrupted");
                 backup(fresh, "echo", "restore --volume vm1 --at 1 --force " + repo)
                         .expectSuccess();
                 echo.assertFilled("vm1", 1, 0, 0, 0, 0, 0, 0, 0, 0);
-                assertEquals(List.of(), echo.list("vm1"));
+                assertEquals(List.of("before-restore-by-user"), echo.names("vm1"));
 
                 int before = increments(vm1).size();
                 backup(fresh, "echo", "schedule set vm1 --every 300d --keep-last 1 " + repo)
@@ -132,6 +139,40 @@ class ClusterBackupIT {
                 assertEquals(before + 1, increments(vm1).size(), "the last backup of the old volume is kept");
             }
         }
+    }
+
+    /// Ends a restore of `vm1` just before its first write, and checks that nothing can use the volume.
+    private void interruptRestore(TestCluster cluster, Location location) throws Exception {
+        TestSnapshots echo = TestSnapshots.on(cluster, "echo");
+        try (Repository repository =
+                Repository.open(location, Repository.Access.READ, new EncryptionKey(directory.resolve("key")))) {
+            Manifest.Backup first = repository.manifest().backups().getFirst();
+            ClusterRestore restore = new ClusterRestore(echo.client(), repository, first, true, message -> {
+                if (message.startsWith("restoring")) {
+                    throw new CancellationException();
+                }
+            });
+            assertThrows(
+                    CancellationException.class,
+                    () -> restore.volume(first.disks().getFirst(), "vm1"));
+        }
+        String refusal = "the volume vm1 may be partly overwritten";
+        for (String host : List.of("echo", "foxtrot")) {
+            assertRejected(
+                    refusal, () -> TestSnapshots.on(cluster, host).open("vm1").close());
+        }
+        assertRejected(refusal, () -> echo.create("vm1@partial"));
+        ObjectNode guest = Json.object().put("name", "g");
+        JsonNode _ = echo.client()
+                .execute("guest-create", guest.deepCopy().put("start", false).put("xml", """
+                <domain type='qemu'><name>g</name><uuid>6f1d3b0a-52c4-4e0b-9a57-0c1d2e3f4a5b</uuid>
+                <memory unit='KiB'>2048</memory><devices><disk type='network' device='disk'>
+                <driver name='qemu' type='raw'/><target dev='vda' bus='virtio'/>
+                <source protocol='nbd' name='vm1'><host transport='unix' socket='%s'/></source>
+                </disk></devices></domain>""".formatted(
+                                ((Address.Unix) echo.export()).path())));
+        assertRejected(refusal, () -> echo.client().execute("guest-start", guest));
+        JsonNode _ = echo.client().execute("guest-remove", guest.put("timeout", TIMEOUT.toSeconds()));
     }
 
     @Test

@@ -114,10 +114,6 @@ record BackupJob(SnapshotHost host, Snapshots snapshots, Destinations destinatio
             Map<String, Integer> replicas = new HashMap<>();
             for (Snapshot snapshot : group.volumes()) {
                 VolumeRecord volume = index.requireVolume(snapshot);
-                Optional<String> restore = index.restoreNote(volume);
-                if (restore.isPresent()) {
-                    throw new IOException("%s: %s".formatted(volume.name(), restore.get()));
-                }
                 replicas.put(volume.name(), volume.replicas());
                 Optional<Snapshot> older = Optional.ofNullable(base).flatMap(id -> index.find(volume, id));
                 disks.add(new SnapshotBackup.Disk(

@@ -17,8 +17,9 @@ import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.GuestDefinitions;
 import dev.lockstep.cluster.guest.GuestStatus;
-import dev.lockstep.cluster.snapshot.SnapshotIndex;
+import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
@@ -37,7 +38,7 @@ import org.jspecify.annotations.Nullable;
 /// Restores a backup into a cluster, as a client of this host's service. Not thread-safe.
 ///
 /// New volumes exist only once all of them are complete. Volumes that are overwritten first get a snapshot, which
-/// is deleted when the restore has succeeded.
+/// keeps other clients and guests away, and is deleted when the restore has succeeded.
 ///
 /// @hidden
 public final class ClusterRestore {
@@ -91,7 +92,7 @@ public final class ClusterRestore {
                 throw new IOException("the guest %s has disks outside the cluster. Run `lockstep guest import` first"
                         .formatted(Names.quote(guest)));
             }
-            withSnapshot(List.of(name), guest != null, () -> {
+            withSnapshot(List.of(name), () -> {
                 if (guest != null) {
                     discardLocalState(guest);
                 }
@@ -121,7 +122,7 @@ public final class ClusterRestore {
         }
         verify(overwritten);
         ObjectNode request = Json.object().put("name", name).put("start", false).put("replace", existing.isPresent());
-        withSnapshot(overwritten.stream().map(Part::volume).toList(), existing.isPresent(), () -> {
+        withSnapshot(overwritten.stream().map(Part::volume).toList(), () -> {
             if (existing.isPresent()) {
                 discardLocalState(name);
             }
@@ -193,18 +194,12 @@ public final class ClusterRestore {
             throw new IOException(
                     "the volume %s exists. Pass --force to overwrite it, or choose another name".formatted(name));
         }
-        for (GuestStatus user : cluster.guests()) {
-            if (user.name().equals(existing.guest())) {
-                if (guest != null && !guest.equals(user.name())) {
-                    throw new IOException("the volume %s belongs to the guest %s. Choose another name"
-                            .formatted(name, Names.quote(user.name())));
-                }
-                requireWritable(user);
-            }
+        String user = existing.guest();
+        if (guest != null && user != null && !guest.equals(user)) {
+            throw new IOException(
+                    "the volume %s belongs to the guest %s. Choose another name".formatted(name, Names.quote(user)));
         }
-        if (existing.clients() > 0) {
-            throw new IOException("the volume %s has clients. Disconnect them first".formatted(name));
-        }
+        requireUnused(cluster, existing);
         return new Part(disk, name, existing);
     }
 
@@ -247,7 +242,8 @@ public final class ClusterRestore {
         if (existing.sizeBytes() < part.sizeBytes()) {
             VolumeStatus _ = client.resize(part.volume(), part.sizeBytes());
         }
-        write(part, NbdUri.parse(existing.export()));
+        NbdUri export = NbdUri.parse(existing.export());
+        write(part, new NbdUri(export.address(), part.volume() + ClientServer.RESERVED, export.tls()));
     }
 
     private void write(Part part, NbdUri export) throws IOException, InterruptedException {
@@ -263,39 +259,69 @@ public final class ClusterRestore {
     }
 
     /// Runs a step that overwrites volumes, with a snapshot of them that remains if it fails.
-    ///
-    /// @param inUse whether a guest has the volumes, which must not be started on a partial restore
-    private void withSnapshot(List<String> volumes, boolean inUse, Step step) throws IOException, InterruptedException {
-        String suffix = "@" + SnapshotIndex.BEFORE_RESTORE + Names.randomId().substring(0, 8);
-        List<String> names = volumes.stream().map(it -> it + suffix).toList();
-        if (!names.isEmpty()) {
-            ObjectNode arguments = Json.object();
-            names.forEach(arguments.putArray("names")::add);
-            JsonNode _ = client.execute("snapshot-create", arguments);
-            progress.accept("until the restore is complete, the present data is kept as " + String.join(", ", names));
+    private void withSnapshot(List<String> volumes, Step step) throws IOException, InterruptedException {
+        if (volumes.isEmpty()) {
+            step.run();
+            return;
         }
+        String suffix = "@before-restore-" + Names.randomId().substring(0, 8);
+        List<String> names = volumes.stream().map(it -> it + suffix).toList();
+        ObjectNode arguments = Json.object().put("restore", true);
+        names.forEach(arguments.putArray("names")::add);
+        JsonNode _ = client.execute("snapshot-create", arguments);
+        try {
+            requireUnused(volumes);
+        } catch (IOException e) {
+            deleteSnapshots(names);
+            throw e;
+        }
+        progress.accept("until the restore is complete, the present data is kept as " + String.join(", ", names));
         try {
             step.run();
         } catch (IOException e) {
-            throw names.isEmpty()
-                    ? e
-                    : new IOException(
-                            "%s. %s partly overwritten: repeat the command, or run `lockstep snapshot revert` for %s"
-                                    .formatted(
-                                            e.getMessage(),
-                                            inUse ? "Do not start the guest, which may be" : "The data may be",
-                                            String.join(" and ", names)),
-                            e);
+            throw new IOException(
+                    "%s. The data may be partly overwritten, so clients are refused: repeat the command, or run `lockstep snapshot revert` and `lockstep snapshot delete` for %s"
+                            .formatted(e.getMessage(), String.join(" and ", names)),
+                    e);
         }
         // Earlier attempts have left snapshots too.
         for (String volume : volumes) {
-            for (SnapshotStatus snapshot : RecordJson.readAll(
-                    client.execute("snapshot-list", Json.object().put("name", volume)), SnapshotStatus.class)) {
-                if (snapshot.name().startsWith(SnapshotIndex.BEFORE_RESTORE)) {
-                    JsonNode _ = client.execute(
-                            "snapshot-delete", Json.object().put("name", volume + "@" + snapshot.name()));
-                }
+            deleteSnapshots(
+                    RecordJson.readAll(
+                                    client.execute(
+                                            "snapshot-list", Json.object().put("name", volume)),
+                                    SnapshotStatus.class)
+                            .stream()
+                            .filter(it -> it.owner() == Snapshot.Owner.RESTORE)
+                            .map(it -> volume + "@" + it.name())
+                            .toList());
+        }
+    }
+
+    /// Rejects the clients and guests that have arrived while the backup was verified.
+    private void requireUnused(List<String> volumes) throws IOException, InterruptedException {
+        ClusterStatus now = client.status();
+        for (VolumeStatus volume : now.volumes()) {
+            if (volumes.contains(volume.name())) {
+                requireUnused(now, volume);
             }
+        }
+    }
+
+    private void requireUnused(ClusterStatus status, VolumeStatus volume) throws IOException {
+        for (GuestStatus user : status.guests()) {
+            if (user.name().equals(volume.guest())) {
+                requireWritable(user);
+            }
+        }
+        if (volume.clients() > 0) {
+            throw new IOException("the volume %s has clients. Disconnect them first".formatted(volume.name()));
+        }
+    }
+
+    private void deleteSnapshots(List<String> names) throws IOException, InterruptedException {
+        for (String name : names) {
+            JsonNode _ = client.execute("snapshot-delete", Json.object().put("name", name));
         }
     }
 }

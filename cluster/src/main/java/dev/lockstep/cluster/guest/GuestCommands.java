@@ -255,6 +255,7 @@ final class GuestCommands {
             if (view.catalog().get(Catalog.GUEST_REVERTS + guest.name()).isPresent()) {
                 throw new IOException("it is being reverted to a snapshot; see `lockstep cluster status`");
             }
+            host.requireStartable(view, guest.definition());
             Guest requested = managed(guest).requested(Request.RUNNING);
             return Feature.GUEST_CONTROL.isOn(view, guest.host()) ? requested.resumeRequested() : requested;
         });

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.guest;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
@@ -20,6 +21,16 @@ public record GuestHost(String name, Address export, PairTls tls, Volumes volume
             return path;
         }
         throw new IOException("guests need a Unix socket, but this host exports the volumes at " + export);
+    }
+
+    /// Rejects a guest that must not start on one of its volumes.
+    void requireStartable(ClusterView view, Definition guest) throws IOException {
+        for (String volume : guest.volumes()) {
+            Optional<String> refusal = volumes.refusal(view, volume);
+            if (refusal.isPresent()) {
+                throw new IOException(refusal.get());
+            }
+        }
     }
 
     /// The monitors of the cluster's hosts, including this one. Implementations are thread-safe.
@@ -59,6 +70,9 @@ public record GuestHost(String name, Address export, PairTls tls, Volumes volume
 
         /// Closes this host's NBD connections that were given a smaller size than the volume has now.
         void disconnectOutdated(String volume);
+
+        /// Returns why a guest must not start on a volume; empty if it may. It does not block.
+        Optional<String> refusal(ClusterView view, String volume);
 
         /// Returns the number of connections on all hosts that respond.
         int clients(String volume) throws IOException, InterruptedException;

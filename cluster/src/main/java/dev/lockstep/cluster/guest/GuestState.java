@@ -220,6 +220,7 @@ final class GuestState {
                             + " start --discard-local`")
                     .formatted(String.join(", ", state.stranded())));
         }
+        host.requireStartable(view, definition);
         DomainXml domain = parse(definition.xml());
         for (String volume : domain.volumes()) {
             if (!definition.volumes().contains(volume)) {

@@ -4,6 +4,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.guest.GuestHost;
+import dev.lockstep.cluster.snapshot.SnapshotIndex;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
@@ -84,6 +85,11 @@ record GuestVolumes(NodeHost nodes, CatalogStore store, ClusterClient client) im
     @Override
     public void disconnectOutdated(String volume) {
         nodes.served(volume).ifPresent(it -> it.clients().disconnectOutdated());
+    }
+
+    @Override
+    public Optional<String> refusal(ClusterView view, String volume) {
+        return new SnapshotIndex(view.catalog()).refusal(volume);
     }
 
     @Override

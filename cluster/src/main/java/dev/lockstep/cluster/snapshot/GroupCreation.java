@@ -108,6 +108,11 @@ record GroupCreation(
                 throw new IOException(
                         "%s@%s exists; choose another name, or delete it first".formatted(volume.name(), name));
             }
+            // A schedule's retention would replace good snapshots and backups by ones of the partial data.
+            Optional<String> refusal = new SnapshotIndex(view.catalog()).refusal(volume.name());
+            if (refusal.isPresent() && owner != Snapshot.Owner.RESTORE) {
+                throw new IOException(refusal.get());
+            }
             if (!Reverts.targets(view, volume).isEmpty()) {
                 throw new IOException(
                         "the volume %s is being reverted; try again when that is complete".formatted(volume.name()));

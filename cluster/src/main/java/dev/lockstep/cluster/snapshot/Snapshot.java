@@ -38,7 +38,9 @@ public record Snapshot(
         /// A snapshot schedule, whose retention applies to it.
         SCHEDULE,
         /// The backups. It does not keep its volume from being deleted.
-        BACKUP;
+        BACKUP,
+        /// A restore that overwrites the volume. While it exists, the volume refuses other clients.
+        RESTORE;
 
         @Override
         public String toString() {

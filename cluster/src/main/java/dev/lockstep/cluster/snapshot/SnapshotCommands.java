@@ -28,7 +28,12 @@ record SnapshotCommands(SnapshotHost host, Snapshots snapshots, Reverts reverts,
             boolean guest,
 
             @Argument(value = "Freeze the guest's file systems.", otherwise = "false")
-            boolean quiesce) {}
+            boolean quiesce,
+
+            @Argument(
+                    value = "Reserve the volumes for `backup restore` until the snapshots are deleted.",
+                    otherwise = "false")
+            boolean restore) {}
 
     private record Listing(
             @Argument("The only volume or guest to list.") @Nullable
@@ -118,10 +123,10 @@ record SnapshotCommands(SnapshotHost host, Snapshots snapshots, Reverts reverts,
             throw new IOException(request.guest() ? "--guest takes one name" : "--quiesce needs --guest");
         }
         SnapshotName first = names.getFirst();
+        Snapshot.Owner owner = request.restore() ? Snapshot.Owner.RESTORE : Snapshot.Owner.USER;
         SnapshotGroup group = request.guest()
-                ? snapshots.createOfGuest(first.subject(), first.name(), Snapshot.Owner.USER, request.quiesce())
-                : snapshots.create(
-                        names.stream().map(SnapshotName::subject).toList(), first.name(), Snapshot.Owner.USER);
+                ? snapshots.createOfGuest(first.subject(), first.name(), owner, request.quiesce())
+                : snapshots.create(names.stream().map(SnapshotName::subject).toList(), first.name(), owner);
         return status(host.store().view(), group.volumes());
     }
 

@@ -29,9 +29,6 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public record SnapshotIndex(Catalog catalog) {
-    /// Begins the name of the snapshot that exists while a backup overwrites a volume.
-    public static final String BEFORE_RESTORE = "before-restore-";
-
     static final String COMPLETE = "snapshots/";
     static final String PENDING = "pending-snapshots/";
     static final String ABORTED = "aborted-snapshots/";
@@ -53,11 +50,18 @@ public record SnapshotIndex(Catalog catalog) {
     /// Describes a restore from a backup that has not completed; empty if there is none.
     public Optional<String> restoreNote(VolumeRecord volume) {
         return of(volume).stream()
-                .filter(it -> it.name().startsWith(BEFORE_RESTORE))
+                .filter(it -> it.owner() == Snapshot.Owner.RESTORE)
                 .findFirst()
                 .map(it ->
-                        "a restore from a backup is under way or was interrupted, so do not use it; repeat the restore, or revert to %s and delete that snapshot"
+                        "a restore from a backup is under way or was interrupted, so it refuses clients; repeat the restore, or revert to %s and delete that snapshot"
                                 .formatted(it.fullName()));
+    }
+
+    /// Returns why the volume with a name must not be used; empty if it may be, or does not exist.
+    public Optional<String> refusal(String name) {
+        return Optional.ofNullable(catalog.volumes().get(name))
+                .flatMap(this::restoreNote)
+                .map(note -> "the volume %s may be partly overwritten: %s".formatted(name, note));
     }
 
     /// Returns the snapshots of all volumes, by the volume's name and then oldest first.

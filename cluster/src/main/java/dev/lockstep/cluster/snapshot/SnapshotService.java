@@ -60,6 +60,8 @@ public final class SnapshotService implements Snapshots, AutoCloseable {
         reverts = new Reverts(host, guests, this);
         schedules = new SnapshotSchedules(host, this, scheduler);
         schedules.register();
+        host.nodes()
+                .setReservations(name -> new SnapshotIndex(host.store().view().catalog()).refusal(name));
     }
 
     /// Begins to serve the exports and to follow the catalog. It does not block.

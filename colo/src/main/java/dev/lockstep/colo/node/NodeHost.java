@@ -37,6 +37,7 @@ import java.util.SortedSet;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Function;
 
 /// Runs any number of volumes in one process, behind one client socket, one replication listener and one monitor.
 ///
@@ -281,6 +282,11 @@ public final class NodeHost implements AutoCloseable {
     public void serveOthers(Exports forClients, Exports forPeers) {
         clients.setOthers(forClients);
         peers.setOthers(forPeers);
+    }
+
+    /// Keeps new clients of this host away from some volumes; see [SharedServer#setReservations].
+    public void setReservations(Function<String, Optional<String>> reasons) {
+        clients.setReservations(reasons);
     }
 
     /// Returns the URI at which the clients of this host find a volume.

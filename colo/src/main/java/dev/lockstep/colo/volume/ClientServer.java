@@ -20,6 +20,9 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class ClientServer implements Exports {
+    /// Follows the name of a [reserved][SharedServer#setReservations] volume, for the client that may use it.
+    public static final String RESERVED = "/reserved";
+
     /// Gives each connection a device of its own.
     @FunctionalInterface
     interface Sessions {
@@ -99,7 +102,12 @@ public final class ClientServer implements Exports {
     /// Refuses a client instead of failing its requests, because a refused client tries again.
     @Override
     public Answer resolve(String name) {
-        return refusal.get().<Answer>map(Refused::new).orElseGet(() -> offered.resolve(name));
+        Optional<String> reservation = server.reservation(volume);
+        boolean isAdmitted = reservation.isPresent() && name.equals(volume + RESERVED);
+        return refusal.get()
+                .or(() -> reservation.filter(_ -> !isAdmitted))
+                .<Answer>map(Refused::new)
+                .orElseGet(() -> offered.resolve(isAdmitted ? volume : name));
     }
 
     @Override

@@ -11,7 +11,9 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.function.Function;
 import java.util.stream.Stream;
 
 /// An NBD server that volumes join and leave while it runs. The part of an export's name before the first slash
@@ -26,6 +28,7 @@ public final class SharedServer {
     private final NbdServer server;
     private final Map<String, Exports> volumes = new ConcurrentSkipListMap<>();
     private volatile Exports others = Exports.of();
+    private volatile Function<String, Optional<String>> reservations = _ -> Optional.empty();
     private volatile Address address;
 
     private SharedServer(Address address, PairTls tls, boolean exclusive, Duration spin) {
@@ -120,6 +123,17 @@ public final class SharedServer {
     /// Serves the names that select no volume.
     public void setOthers(Exports exports) {
         others = exports;
+    }
+
+    /// Reserves volumes for the clients that append [ClientServer#RESERVED] to the name. Connected clients stay.
+    ///
+    /// @param reasons returns why a volume is reserved, or empty. It runs on an event loop
+    public void setReservations(Function<String, Optional<String>> reasons) {
+        reservations = reasons;
+    }
+
+    Optional<String> reservation(String volume) {
+        return reservations.apply(volume);
     }
 
     /// Refuses new clients of a volume and disconnects its present ones. Their requests continue without a reply.
