@@ -145,7 +145,7 @@ final class DirectoryStorage implements Storage {
     }
 
     @Override
-    public void cleanUp(Manifest manifest) throws IOException {
+    public List<String> cleanUp(Manifest manifest) throws IOException {
         // A file that is listed before the lock is confirmed cannot be that of a later writer.
         List<String> names = names();
         lock.require();
@@ -166,6 +166,7 @@ final class DirectoryStorage implements Storage {
                 files.delete(path(name));
             }
         }
+        return List.of();
     }
 
     @Override

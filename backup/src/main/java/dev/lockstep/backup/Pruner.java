@@ -82,6 +82,11 @@ public final class Pruner {
         if (bases > 0 && !repository.storage().replacesImages()) {
             report.accept("keeping %s older backups on which the selected ones build".formatted(bases));
         }
+        int deferred = repository.manifest().garbage().size();
+        if (deferred > 0) {
+            report.accept("another command is reading the repository, so the next backup or prune deletes %s images"
+                    .formatted(deferred));
+        }
         finish("kept %s of %s backups".formatted(repository.manifest().backups().size(), before));
     }
 

@@ -25,7 +25,7 @@ public final class Repository implements AutoCloseable {
 
     /// What a command does with the repository, which decides what may run beside it.
     public enum Access {
-        /// Reads images, and changes nothing. In a directory it excludes `PRUNE`.
+        /// Reads images. In a directory it excludes `PRUNE`, and on S3 it defers deletions.
         READ,
         /// Adds a backup or edits the manifest. Excludes other writers.
         WRITE,
@@ -206,10 +206,10 @@ public final class Repository implements AutoCloseable {
     public void cleanUp() throws IOException {
         // A commit that reported an error may still have replaced the manifest.
         Manifest stored = read(storage);
-        storage.cleanUp(stored);
+        List<String> remaining = storage.cleanUp(stored);
         manifest = stored;
-        if (!stored.garbage().isEmpty()) {
-            store(stored.withGarbage(stored.lastId(), List.of()));
+        if (!stored.garbage().equals(remaining)) {
+            store(stored.withGarbage(stored.lastId(), remaining));
         }
     }
 
@@ -281,6 +281,7 @@ public final class Repository implements AutoCloseable {
     public Gate openChain(String top, Closer resources) throws IOException {
         Gate below = null;
         for (String file : manifest.chain(top).reversed()) {
+            resources.add(storage.hold(file));
             Gate image = openFile(file, resources);
             below = Gate.readOnly(resources.add(Qcow2Device.open(image, below, null, options(file, image), true)));
         }

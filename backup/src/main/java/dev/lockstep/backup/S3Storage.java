@@ -5,19 +5,26 @@ import dev.lockstep.backup.s3.ObjectReader;
 import dev.lockstep.backup.s3.Payload;
 import dev.lockstep.block.BlockDevice;
 import java.io.ByteArrayInputStream;
+import java.io.Closeable;
 import java.io.IOException;
+import java.io.InterruptedIOException;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// A repository under a prefix of an S3 bucket.
 ///
 /// The manifest is replaced only if it still has the ETag that this writer gave it, and a new writer first rewrites
 /// it. No image name is used twice, so an upload or a deletion that arrives late cannot affect a listed image.
 final class S3Storage implements Storage {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.backup");
+
     private final Bucket bucket;
     private final String prefix;
     private final ObjectReader reader;
     private @Nullable S3Lease lease;
+    private @Nullable S3ReadLease readLease;
 
     /// The ETag of the manifest that this writer has stored; null before the repository exists.
     private @Nullable String etag;
@@ -35,6 +42,7 @@ final class S3Storage implements Storage {
     @Override
     public void lock(Repository.Access access) throws IOException {
         if (access == Repository.Access.READ) {
+            lockForReading();
             return;
         }
         lease = new S3Lease(bucket, prefix + "lock", this);
@@ -43,6 +51,25 @@ final class S3Storage implements Storage {
             etag = stored.etag();
             writeManifest(parse(stored).revised());
         }
+    }
+
+    private void lockForReading() throws IOException {
+        try {
+            readLease = new S3ReadLease(bucket, prefix);
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+            throw new InterruptedIOException("interrupted");
+        } catch (InterruptedIOException e) {
+            throw e;
+        } catch (IOException e) {
+            // Credentials that may only read must be enough for a restore.
+            LOG.warn("continuing, although a prune could delete the backup that is read: {}", e.getMessage());
+        }
+    }
+
+    @Override
+    public Closeable hold(String file) {
+        return readLease == null ? () -> {} : readLease.hold(file);
     }
 
     @Override
@@ -111,16 +138,24 @@ final class S3Storage implements Storage {
     }
 
     @Override
-    public void cleanUp(Manifest manifest) throws IOException {
+    public List<String> cleanUp(Manifest manifest) throws IOException {
         requireLock();
+        List<String> needed = S3ReadLease.needed(bucket, prefix, manifest.garbage());
         for (String file : manifest.garbage()) {
             bucket.abortUploads(prefix + file);
-            bucket.delete(prefix + file);
+            if (!needed.contains(file)) {
+                bucket.delete(prefix + file);
+            }
         }
+        return needed;
     }
 
     @Override
     public void close() {
+        if (readLease != null) {
+            readLease.narrow();
+            readLease = null;
+        }
         if (lease != null) {
             lease.close();
             lease = null;

@@ -45,6 +45,12 @@ interface Storage extends Closeable {
     /// Opens an image read-only, whether or not the manifest lists it.
     BlockDevice open(Manifest manifest, String file) throws IOException;
 
+    /// Keeps an image readable until the result is closed, even after [#close] and a prune. An open file does that by
+    /// itself.
+    default Closeable hold(String file) {
+        return () -> {};
+    }
+
     /// Starts a new image.
     ///
     /// @param bytesMax an upper bound of its length
@@ -53,7 +59,8 @@ interface Storage extends Closeable {
     /// Completes or undoes an unfinished commit, and deletes the manifest's garbage and the temporary files.
     ///
     /// @param manifest the stored manifest
-    void cleanUp(Manifest manifest) throws IOException;
+    /// @return the garbage that remains, because another command is reading it
+    List<String> cleanUp(Manifest manifest) throws IOException;
 
     /// Deletes listed images if that is the only way to store a manifest without them, and returns whether it did.
     ///

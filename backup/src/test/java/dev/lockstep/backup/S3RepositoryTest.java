@@ -1,6 +1,7 @@
 package dev.lockstep.backup;
 
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -10,12 +11,14 @@ import dev.lockstep.backup.s3.Bucket;
 import dev.lockstep.backup.s3.Payload;
 import dev.lockstep.backup.s3.S3Settings;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -156,6 +159,46 @@ class S3RepositoryTest extends RepositoryContract {
         bucket().delete(prefix + "000003-a.qcow2");
         backUp("s5", disk, "s4");
         assertEquals("full backup: 000003-a.qcow2 is missing", reported.getLast());
+    }
+
+    @Test
+    void a_prune_deletes_no_image_that_is_being_read() throws Exception {
+        byte[] first = contents(MIB);
+        backUp("s1", first, null);
+        backUp("s2", contents(MIB), null);
+        backUp("s3", contents(MIB), null);
+        try (Closer served = new Closer()) {
+            Gate disk;
+            try (Repository reader = open(Repository.Access.READ)) {
+                prune(1);
+                assertTrue(reported.toString().contains("the next backup or prune deletes 4 images"));
+                disk = reader.openDisk(
+                        reader.manifest().backups().getFirst().disks().getFirst(), served);
+            }
+            prune(1);
+            assertEquals(
+                    List.of("000001-a.qcow2"),
+                    Repository.readManifest(location()).garbage());
+            ByteBuffer read = ByteBuffer.allocate(MIB);
+            disk.read(0, read);
+            assertArrayEquals(first, read.array());
+        }
+        prune(1);
+        assertEquals(List.of(3), assertRestorable(location()));
+        assertClean();
+    }
+
+    @Test
+    void a_reader_may_lack_the_right_to_write_and_a_dead_one_expires() throws Exception {
+        backUp("s1", contents(CLUSTER), null);
+        backUp("s2", contents(CLUSTER), null);
+        inject((head, forward) -> head.startsWith("PUT") ? FaultyProxy.error(403, "AccessDenied") : forward.send());
+        assertEquals(List.of(1, 2), assertRestorable(location()));
+        bucket().put(prefix + "reader-00", Payload.of(new byte[] {'*'}), null, "dead");
+        inject((_, forward) ->
+                forward.send().replaceFirst("Last-Modified: .*", "Last-Modified: Thu, 01 Jan 2015 00:00:00 GMT"));
+        prune(1);
+        assertClean();
     }
 
     @Test

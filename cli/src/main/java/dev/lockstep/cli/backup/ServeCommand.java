@@ -113,7 +113,7 @@ final class ServeCommand extends RepositoryCommand.WithKey {
         return new NbdUri(Reachable.from(server.listen(address)), first, tls.uri(address));
     }
 
-    /// Opens the disks, and then releases the repository: a prune replaces files, but never changes an open one.
+    /// Opens the disks, and then releases the repository: a prune does not affect the images that are open.
     private List<Export> openExports(Closer resources) throws IOException, InterruptedException {
         try (Repository repository = open(Repository.Access.READ)) {
             Manifest.Backup backup = BackupList.select(repository.manifest(), at, name);
