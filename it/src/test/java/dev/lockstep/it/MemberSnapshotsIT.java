@@ -160,6 +160,27 @@ final class MemberSnapshotsIT {
         assertRefusedByTheLastRelease(left.getFirst().member().name());
     }
 
+    @Test
+    void an_abandoned_revert_fails() throws Exception {
+        NodeHost a = hosts.getFirst();
+        start(a, 1);
+        replica(a).failover(FailoverTo.LATEST, false);
+        Nonce id = writeAndSnapshot(a);
+        ReplicaSnapshots primary = replica(a).snapshots();
+        stalling = "a";
+        try (ExecutorService background = Executors.newVirtualThreadPerTaskExecutor()) {
+            Future<QmpException> revert =
+                    background.submit(() -> assertThrows(QmpException.class, () -> primary.revert(id)));
+            until(writes::hasQueuedThreads);
+            primary.abandonRevert();
+            writes.release(1 << 20);
+            assertEquals(ReplicaSnapshots.ABANDONED.formatted(VOLUME), revert.get().description());
+        }
+        primary.revert(id);
+        model = snapshots.get(id);
+        assertVolume(a);
+    }
+
     /// That release would write past the journal.
     private void assertRefusedByTheLastRelease(String name) {
 

@@ -10,6 +10,7 @@ import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.snapshot.ReplicaCommands.Step;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.node.ReplicaSnapshots;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -20,6 +21,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -159,20 +161,33 @@ final class Reverts implements AutoCloseable {
                 if (!storedTarget(view, volume).equals(Optional.of(snapshot.id()))) {
                     throw e;
                 }
-                if (!host.store()
-                        .await(
-                                it -> storedTarget(it, volume).isEmpty()
-                                        || !primary(it, volume).equals(primary),
-                                FAILOVER_TIMEOUT)) {
-                    throw new IOException(
-                            e.getMessage() + "; the cluster keeps trying, and the volume refuses clients meanwhile", e);
-                }
-                if (storedTarget(host.store().view(), volume).isEmpty()) {
+                if (awaitMembers(view, volume, snapshot, e)) {
                     host.awaitServing(volume);
                     return;
                 }
             }
         }
+    }
+
+    /// Waits for a stored revert that its primary could not complete at once. Returns false after a failover.
+    private boolean awaitMembers(ClusterView stored, VolumeRecord volume, Snapshot snapshot, IOException failure)
+            throws IOException, InterruptedException {
+        Membership intended = stored.membership(volume).orElseThrow();
+        Predicate<ClusterView> isGivenUp = view -> view.membership(volume)
+                .map(it -> it.hasGivenUpRevert(Nonce.parse(snapshot.id()), intended))
+                .orElse(true);
+        Predicate<ClusterView> hasEnded = isGivenUp.or(
+                it -> storedTarget(it, volume).isEmpty() || !primary(it, volume).equals(intended.primary()));
+        if (!host.store().await(hasEnded, FAILOVER_TIMEOUT)) {
+            throw new IOException(
+                    failure.getMessage() + "; the cluster keeps trying, and the volume refuses clients meanwhile",
+                    failure);
+        }
+        ClusterView view = host.store().view();
+        if (isGivenUp.test(view)) {
+            throw new IOException(ReplicaSnapshots.ABANDONED.formatted(volume.name()), failure);
+        }
+        return storedTarget(view, volume).isEmpty();
     }
 
     private static String primary(ClusterView view, VolumeRecord volume) {
@@ -202,6 +217,9 @@ final class Reverts implements AutoCloseable {
             try {
                 execute(guest, intent, group);
             } catch (IOException e) {
+                if (intent(host.store().view().catalog(), guest).isEmpty()) {
+                    throw e;
+                }
                 throw new IOException(
                         e.getMessage() + "; the cluster keeps trying, and the guest cannot start meanwhile", e);
             }

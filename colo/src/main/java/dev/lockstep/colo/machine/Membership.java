@@ -30,7 +30,7 @@ public record Membership(
         Optional<Snapshots> snapshots) {
     /// The state of a volume whose members may have journals.
     ///
-    /// @param revertedAt the version of the record at which the last revert began; 0 if there has been none
+    /// @param revertedAt the version of the record at which the last revert began or was abandoned; 0 for none
     /// @param revertTo the snapshot that the volume is being reverted to
     /// @hidden
     public record Snapshots(long revertedAt, Optional<Nonce> revertTo) {}
@@ -181,6 +181,20 @@ public record Membership(
     public Membership with(Snapshots next) {
         return new Membership(
                 version + 1, primary, members, inSync, newcomers, minReplicas, writers, Optional.of(next));
+    }
+
+    /// Whether a revert has been abandoned or replaced. Its completion leaves `revertedAt` as it is.
+    ///
+    /// @param intended the record that stored the revert to `id`, or one that followed at once
+    /// @hidden
+    public boolean hasGivenUpRevert(Nonce id, Membership intended) {
+        long began = intended.revertedAt();
+        return revertedAt() != began
+                || intended.revertTo().map(other -> !other.equals(id)).orElse(began == intended.version);
+    }
+
+    private long revertedAt() {
+        return snapshots.map(Snapshots::revertedAt).orElse(0L);
     }
 
     /// Returns the snapshot that the volume is being reverted to.

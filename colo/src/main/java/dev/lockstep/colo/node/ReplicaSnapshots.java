@@ -6,6 +6,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Role;
@@ -25,6 +26,10 @@ import java.util.concurrent.TimeUnit;
 ///
 /// @hidden
 public final class ReplicaSnapshots {
+    /// The error of a revert that another command has ended. Its argument is the volume's name.
+    public static final String ABANDONED =
+            "another command has abandoned or replaced the revert of %s; revert again if it needs this snapshot's data";
+
     /// How long a snapshot waits for its turn, and for enough members in sync.
     private static final long TURN_NANOS = TimeUnit.SECONDS.toNanos(15);
 
@@ -119,13 +124,21 @@ public final class ReplicaSnapshots {
     ///
     /// Once the membership record holds the intent, the next primary completes the revert after any failure.
     ///
-    /// @throws IOException if the volume has clients, or if the revert has not completed on this node
+    /// @throws IOException if the volume has clients, or the revert is abandoned or has not completed on this node
     public void revert(Nonce id) throws IOException, InterruptedException {
 
         boolean _ = actor.await(node -> !node.hasClients() || node.isReverting(), CLIENTS_NANOS);
         order("revert", new Order.Revert(Optional.of(id)));
+        Membership intended = actor.node().membership().orElseThrow();
         long writableNanos = System.nanoTime();
-        while (!actor.await(node -> !node.isReverting(), Timing.RETRY_NANOS) || !isPrimary()) {
+        while (true) {
+            boolean ended = actor.await(node -> !node.isReverting(), Timing.RETRY_NANOS);
+            if (actor.node().membership().orElseThrow().hasGivenUpRevert(id, intended)) {
+                throw new QmpException(ABANDONED.formatted(volume));
+            }
+            if (ended && isPrimary()) {
+                break;
+            }
             if (Thread.interrupted()) {
                 throw new InterruptedException();
             }
