@@ -6,7 +6,9 @@ import dev.lockstep.block.journal.Chain.Link;
 import java.io.IOException;
 import java.nio.file.NoSuchFileException;
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -19,6 +21,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// It replaces one segment's worth of data at a time, and does not ask the [SpaceGuard], so it can use a pool's
 /// reserve. A merge that fails is deferred until the next pass; the snapshots are correct without it.
+///
+/// A merge reads only what the remaining snapshots need. It thus removes damage that only deleted ones had.
 final class Compactor {
     private static final Logger LOG = LoggerFactory.getLogger(Compactor.class);
 
@@ -34,6 +38,9 @@ final class Compactor {
     private final AtomicBoolean isRequested = new AtomicBoolean();
     private final Semaphore running = new Semaphore(1, true);
     private volatile boolean isStopped;
+
+    /// The snapshots whose epochs need damaged data, so that no merge is tried again. Guarded by `running`.
+    private final Set<String> unmergeable = new HashSet<>();
 
     Compactor(String description, SnapshotJournal journal, Executor executor) {
         this.description = description;
@@ -63,6 +70,9 @@ final class Compactor {
                 try {
                     compact(snapshot);
                 } catch (BlockException e) {
+                    if (e.kind() == BlockException.Kind.CORRUPT) {
+                        unmergeable.add(snapshot.id());
+                    }
                     LOG.debug("{}: a merge of deleted snapshots is deferred: {}", description, e.getMessage());
                 }
             }
@@ -79,9 +89,10 @@ final class Compactor {
 
     private void compact(Snapshot snapshot) throws BlockException {
         List<Link> links = epoch(snapshot);
-        if (isStopped
-                || links.stream().noneMatch(Link::needsMerge)
-                || links.stream().anyMatch(Link::isDamaged)) {
+        if (links.stream().noneMatch(Link::isDamaged)) {
+            unmergeable.remove(snapshot.id());
+        }
+        if (isStopped || links.stream().noneMatch(Link::needsMerge) || unmergeable.contains(snapshot.id())) {
             return;
         }
         boolean isLast = journal.chain().links().indexOf(links.getLast())
@@ -145,7 +156,9 @@ final class Compactor {
             long present = neededClusters(inputs, new ClusterBitmap(0));
             if (needed == 0 && before != null) {
                 merged = null;
-            } else if (inputs.size() == 1 && present - needed <= present / WASTE_FRACTION) {
+            } else if (inputs.size() == 1
+                    && !group.getFirst().isDamaged()
+                    && present - needed <= present / WASTE_FRACTION) {
                 merged = inputs.getFirst();
             } else {
                 merged = SegmentMerger.merge(journal.directory, SnapshotJournal.newSpan(), inputs, earlier);
@@ -164,6 +177,9 @@ final class Compactor {
             return group;
         }
         install(snapshot, before, inputs, merged);
+        if (group.stream().anyMatch(Link::isDamaged)) {
+            journal.reportDamage();
+        }
         return merged == null ? List.of() : List.of(new Link(merged, null, false));
     }
 

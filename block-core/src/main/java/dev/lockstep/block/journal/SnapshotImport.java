@@ -33,7 +33,8 @@ import org.jspecify.annotations.Nullable;
 /// - If both replicas go from the same anchor to the next, the local segments in between are **replaced**. Adding only
 ///   the missing ones would be wrong for a cluster that has changed and changed back.
 /// - Otherwise the source's snapshots are **inserted** before the anchor. The local snapshot before them receives the
-///   anchor's content of every cluster that they hold, and so stays as it is.
+///   anchor's content of every cluster that they hold, and so stays as it is. A damaged local copy of an
+///   inserted snapshot is deleted in the same change.
 ///
 /// Neither replica is locked meanwhile. If one of them merges or deletes, the gap is planned again, and the files that
 /// have been copied are reused.
@@ -115,7 +116,7 @@ public final class SnapshotImport {
             start--;
         }
         List<Part> missing = between.subList(start, between.size()).stream()
-                .dropWhile(part -> !isWanted(part) || chain.indexOf(part.snapshot()) >= 0)
+                .dropWhile(part -> !isMissing(chain, part, anchor))
                 .toList();
         if (start == 0
                 && !between.isEmpty()
@@ -138,6 +139,20 @@ public final class SnapshotImport {
 
     private boolean isWanted(Part part) {
         return part.durable() && !part.snapshot().isEmpty() && wanted.test(part.snapshot());
+    }
+
+    /// Whether a wanted snapshot is absent here, or is damaged and would be intact directly before an anchor.
+    private boolean isMissing(Chain chain, Part part, String anchor) {
+        int local = chain.indexOf(part.snapshot());
+        return isWanted(part)
+                && (local < 0
+                        || (chain.boundary(local).durable()
+                                && isDamaged(chain, part.snapshot())
+                                && !isDamaged(chain, anchor)));
+    }
+
+    private static boolean isDamaged(Chain chain, String id) {
+        return chain.links().stream().dropWhile(link -> !link.begins(id)).anyMatch(Link::isDamaged);
     }
 
     /// Whether one snapshot's epoch ends at an anchor, and the source's copy of it can serve the older snapshots.
@@ -275,7 +290,7 @@ public final class SnapshotImport {
             Boundary boundary = null;
             if (gap.replaces && part.snapshot().equals(first)) {
                 boundary = chain.boundary(from);
-            } else if (isWanted(part) && chain.indexOf(part.snapshot()) < 0) {
+            } else if (isMissing(chain, part, gap.anchor)) {
                 boundary = new Boundary(part.snapshot(), part.size(), true);
             }
             // The source may not have finished its own merges.
@@ -283,7 +298,12 @@ public final class SnapshotImport {
         }
         bridgeFiles.keep();
         attempts = 0;
-        journal.update(it -> it.replace(from, to, links));
+        // Only the first part can be here already, because it would otherwise be an anchor.
+        boolean supersedes = !gap.replaces && isMissing(chain, gap.parts.getFirst(), gap.anchor);
+        journal.update(it -> it.replace(from, to, links)
+                .mapLinks(link -> supersedes && link.begins(first) && !links.contains(link)
+                        ? new Link(link.segment(), null, true)
+                        : link));
         // Links before the first boundary are not part of the chain.
         links.stream()
                 .filter(link -> journal.chain().segment(link.number()) == null)

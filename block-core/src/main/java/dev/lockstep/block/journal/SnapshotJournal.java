@@ -204,7 +204,7 @@ final class SnapshotJournal {
         }
     }
 
-    /// Reports to the owner that [Chain#snapshots] may show new damage.
+    /// Reports to the owner that [Chain#snapshots] may show other damage.
     void reportDamage() {
         onDamage.run();
     }

@@ -22,6 +22,8 @@ import java.util.Random;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Copies and scrubs the snapshots of two replicas.
 @CpuOnly
@@ -243,6 +245,43 @@ class SnapshotImportTest {
         holder.expected.remove("a");
         fetch(new SnapshotExport(holder.device));
         assertTrue(holder.device.list().getFirst().damaged());
+    }
+
+    @Test
+    void a_damaged_only_copy_does_not_keep_older_snapshots_damaged() throws Exception {
+        takeOnBoth("a");
+        holder.change(3);
+        takeOnBoth("b");
+        holder.change(3);
+        resync();
+        member.take("own");
+        holder.write(0, SIZE);
+        takeOnBoth("c");
+        flip(memberFiles, member.device, "own");
+        assertEquals(List.of("a", "b", "own"), scrub(member.device));
+        member.expected.remove("own");
+        fetch(new SnapshotExport(holder.device));
+        member.restart();
+        member.check();
+        assertEquals(List.of("own"), scrub(member.device));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void deleting_a_damaged_snapshot_frees_the_older_ones_that_do_not_need_its_data(boolean needed) throws Exception {
+        holder.take("a");
+        holder.write(needed ? SIZE / 2 : 0, SIZE / 2);
+        holder.take("b");
+        holder.write(0, SIZE);
+        holder.take("c");
+        flip(holderFiles, holder.device, "b");
+        assertEquals(List.of("a", "b"), scrub(holder.device));
+        holder.delete("b");
+        assertEquals(needed ? List.of("a") : List.of(), scrub(holder.device));
+        if (needed) {
+            holder.expected.remove("a");
+        }
+        fetch(new SnapshotExport(holder.device));
     }
 
     @Test

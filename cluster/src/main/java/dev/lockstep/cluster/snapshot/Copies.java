@@ -121,7 +121,7 @@ public record Copies(ClusterView view, Map<String, Map<String, Holdings>> report
         }
         if (!absent.isEmpty()) {
             notes.add((areAllKnown(volume)
-                            ? "every copy of %s is lost; run `lockstep snapshot delete`"
+                            ? "every copy of %s is lost or damaged; run `lockstep snapshot delete`, for the newest first, which may repair older ones"
                             : "no running replica has %s; bring back the other replicas, or run `lockstep snapshot delete`")
                     .formatted(names(absent)));
         }
