@@ -12,6 +12,7 @@ import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.RandomAccessFile;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -155,6 +156,43 @@ class ClusterHistoryIT {
         on("a").awaitHolders("rotten", holders(volume));
         await().atMost(TIMEOUT).untilAsserted(() -> assertEquals(List.of(), verify("rotten", 0)));
         assertCopies(volume);
+    }
+
+    @Test
+    void the_scrub_finds_damage_in_the_snapshots_of_a_single_replica() throws Exception {
+        VolumeStatus volume = cluster.on("a").create("single", SIZE, 1);
+        String host = Objects.requireNonNull(volume.primary());
+        on(host).fill("single", 1);
+        var _ = on(host).create("single@old");
+        on(host).fill("single", 2);
+        var _ = on(host).create("single@rotten");
+        on(host).fill("single", 3, 3);
+        var _ = on(host).create("single@new");
+        Path segment;
+        try (Stream<Path> files = Files.list(home(host, volume).resolve("state.snapshots"))) {
+            segment = files.filter(file -> file.toFile().length() > MIB && byteAt(file, 100_000) == 2)
+                    .findAny()
+                    .orElseThrow();
+        }
+        rot(segment, 100_000);
+        JsonNode _ = cluster.on("a").configure(Json.object().put("scrub-interval", 1));
+        try {
+            cluster.awaitAttention(host, "every copy of single@old, single@rotten is lost or damaged");
+        } finally {
+            JsonNode _ = cluster.on("a").configure(Json.object().put("scrub-interval", 0));
+        }
+        on(host).delete("single@rotten");
+        on(host).awaitHolders("single", host);
+        on(host).assertFilled("single@old", 1, 0);
+    }
+
+    private static int byteAt(Path file, long offset) {
+        try (var open = new RandomAccessFile(file.toFile(), "r")) {
+            open.seek(offset);
+            return open.read();
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
+        }
     }
 
     private void assertCopies(VolumeStatus volume) throws IOException {

@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.ScrubSchedule;
+import dev.lockstep.cluster.snapshot.SnapshotIndex;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
@@ -37,6 +38,12 @@ final class ScrubReport {
         return view.membership(volume).filter(it -> it.members().size() == 1).isPresent();
     }
 
+    /// Whether a volume has one replica and has snapshots, whose checksums need no second copy.
+    static boolean coversOnlySnapshots(ClusterView view, VolumeRecord volume) {
+        return view.membership(volume).filter(it -> it.members().size() == 1).isPresent()
+                && !new SnapshotIndex(view.catalog()).of(volume).isEmpty();
+    }
+
     /// Returns the health of the volume, given that of its members.
     VolumeStatus.Health health(VolumeStatus.Health members) {
         return members == VolumeStatus.Health.HEALTHY && differingBytes() > 0 ? VolumeStatus.Health.DEGRADED : members;
@@ -61,7 +68,9 @@ final class ScrubReport {
             return "scrubbing is switched off";
         }
         if (hasOneInSync()) {
-            return "scrubbing needs two replicas that are in sync";
+            return coversOnlySnapshots(view, volume)
+                    ? "with one replica, only its snapshots are scrubbed"
+                    : "scrubbing needs two replicas that are in sync";
         }
         return view.membership(volume)
                 .flatMap(it -> Feature.SCRUBBING.obstacle(view, List.of(it.primary())))

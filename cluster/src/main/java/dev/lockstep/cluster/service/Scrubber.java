@@ -82,7 +82,8 @@ final class Scrubber implements AutoCloseable {
                 ScrubSchedule.dueMs(settings, scrub(view, it).record(), seenMs.getOrDefault(it.id(), nowMs), nowMs);
         List<VolumeRecord> due = own.stream()
                 .filter(it -> settings.isEnabled() && dueMs.applyAsLong(it) <= nowMs && !hasJustFailed(it))
-                .filter(it -> view.membership(it).orElseThrow().inSync().size() > 1)
+                .filter(it -> view.membership(it).orElseThrow().inSync().size() > 1
+                        || ScrubReport.coversOnlySnapshots(view, it))
                 .sorted(Comparator.comparingLong(dueMs))
                 .toList();
         for (VolumeRecord volume : due) {

@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SnapshotDevice;
+import dev.lockstep.block.journal.SnapshotScrub;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Side.SnapshotFault;
 import dev.lockstep.colo.history.SnapshotVerification;
@@ -68,6 +69,17 @@ final class JournalledVerification {
         } finally {
             targets.values().forEach(RemoteDevice::close);
         }
+    }
+
+    /// Runs a step on the only member, whose image has nothing to be compared with. It verifies the snapshots.
+    VerifyStep runAlone(String self, long offset, long diskBytes) throws BlockException {
+        SnapshotScrub scrub = new SnapshotScrub(local);
+        long end = Math.min(diskBytes, Math.max(offset + 1, scrub.survey(offset).end()));
+        SnapshotScrub.Findings found = scrub.check(offset, end, List.of());
+        List<SnapshotFault> faults = found.damaged().stream()
+                .map(id -> new SnapshotFault(id, 0, 0, SnapshotFault.DAMAGED, List.of(self)))
+                .toList();
+        return new VerifyStep(new Side.Verified(end, diskBytes, List.of(), List.of(), faults), found.bytes(), 0, 0);
     }
 
     private void repair(Map<AttachedPeer, RemoteDevice> targets, AttachedPeer peer, long offset, ByteBuffer data)

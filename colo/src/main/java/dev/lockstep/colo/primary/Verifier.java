@@ -103,6 +103,11 @@ final class Verifier {
 
     /// Runs one step. Consecutive steps from offset 0 make up a pass.
     VerifyStep verify(VerifyRequest request) throws BlockException {
+        JournalledVerification extended = journalled;
+        Optional<Membership> alone = membership.filter(it -> it.members().size() == 1);
+        if (request.isScrub() && extended != null && alone.isPresent()) {
+            return extended.runAlone(alone.get().primary(), request.offset(), pair.size());
+        }
         VerifyStep step = compare(request);
         Pass before = request.offset() == 0 ? Pass.NEW : requested.get();
         if (before.endBytes == request.offset()) {

@@ -21,6 +21,11 @@ public record VerifyRequest(
         return new VerifyRequest(offset, true, true, Optional.empty(), dataBytesMax);
     }
 
+    /// Whether this is a step of a [#scrub].
+    boolean isScrub() {
+        return alwaysVotes && preferred.isEmpty();
+    }
+
     /// Returns a repair in which a member's copy wins where there is no majority.
     public static VerifyRequest preferring(long offset, String member) {
         return new VerifyRequest(offset, true, true, Optional.of(member), Long.MAX_VALUE);
