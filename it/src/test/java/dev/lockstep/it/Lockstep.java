@@ -47,13 +47,6 @@ final class Lockstep implements AutoCloseable {
         this.uri = uri;
     }
 
-    /// Returns whether the checkout's history has the last release, which a shallow clone lacks.
-    static boolean hasLastRelease() {
-        return Peer.run("git", "-C", ROOT.toString(), "cat-file", "-e", LAST_RELEASE)
-                        .exit()
-                == 0;
-    }
-
     /// Starts a server and returns once it printed its `ready:` line.
     static Lockstep start(String... arguments) {
         return start(Map.of(), arguments);

@@ -183,10 +183,19 @@ class SnapshotPowerIT {
                 }
             } catch (IOException _) {
                 // A host has lost its power.
-                Thread.sleep(Duration.ofMillis(100));
+                await().atMost(TIMEOUT).until(() -> dark.get() || servesVolumes(host));
             }
         }
         return null;
+    }
+
+    private static boolean servesVolumes(TestSnapshots host) throws InterruptedException {
+        try {
+            return host.client().status().volumes().stream()
+                    .noneMatch(it -> it.health() == VolumeStatus.Health.UNAVAILABLE);
+        } catch (IOException _) {
+            return false;
+        }
     }
 
     /// Checks every snapshot on each host, which reads its own copy, and also those whose reply was lost.

@@ -25,7 +25,6 @@ import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.TestMethodOrder;
-import org.junit.jupiter.api.condition.EnabledIf;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
@@ -124,7 +123,6 @@ class SystemIT {
 
     @Test
     @Order(2)
-    @EnabledIf(value = "dev.lockstep.it.Lockstep#hasLastRelease", disabledReason = "run git fetch --unshallow")
     void a_pair_of_the_previous_release_is_upgraded_under_its_guest() {
         // The release's program, unit and maintainer scripts, with the Java runtime that has just been built.
         hosts.build("""

@@ -2,7 +2,6 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
@@ -19,7 +18,6 @@ import java.util.List;
 import java.util.Random;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.condition.EnabledIf;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -27,7 +25,6 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /// Upgrades a pair of each release, one node at a time, under a guest that must see no failure.
 @NeedsPeers
-@EnabledIf(value = "dev.lockstep.it.Lockstep#hasLastRelease", disabledReason = "run git fetch --unshallow")
 @Order(1)
 class UpgradeIT {
     private static final long SEED = Seeds.get();
@@ -270,13 +267,8 @@ class UpgradeIT {
         }
     }
 
-    /// Returns the launcher of the previous release, or skips the test if it cannot be built.
+    /// Returns the launcher of the previous release, which is built from the history. A shallow clone fails.
     static Path previous() {
-        assumeTrue(
-                Peer.run("git", "-C", Lockstep.ROOT.toString(), "cat-file", "-e", PREVIOUS)
-                                .exit()
-                        == 0,
-                "this checkout lacks the history; run git fetch --unshallow");
         return released(PREVIOUS);
     }
 
