@@ -174,10 +174,11 @@ final class MemberSnapshotsIT {
             until(writes::hasQueuedThreads);
             primary.abandonRevert();
             writes.release(1 << 20);
-            assertEquals(ReplicaSnapshots.ABANDONED.formatted(VOLUME), revert.get().description());
+            assertEquals(
+                    ReplicaSnapshots.ABANDONED.formatted(VOLUME), revert.get().description());
         }
         primary.revert(id);
-        model = snapshots.get(id);
+        model = Arrays.copyOf(snapshots.get(id), model.length);
         assertVolume(a);
     }
 
@@ -224,8 +225,9 @@ final class MemberSnapshotsIT {
                     assertThrows(QmpException.class, () -> node.snapshots().revert(id)));
             until(writes::hasQueuedThreads);
             assertThrows(BlockException.class, () -> RemoteDevice.open(RemoteOptions.of(victim.export(VOLUME))));
+            // The host notices the end of its replica, and closes it at the same time.
             Future<?> crash = background.submit(() -> {
-                victim.crash();
+                node.crash();
                 return null;
             });
             revert.get();
@@ -235,6 +237,7 @@ final class MemberSnapshotsIT {
             writes.release(1 << 20);
             crash.get();
         }
+        until(() -> victim.replica(VOLUME).isEmpty());
         assertEquals(
                 Optional.empty(), replica(primary()).membership().orElseThrow().revertTo());
     }

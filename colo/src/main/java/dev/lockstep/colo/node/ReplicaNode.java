@@ -29,6 +29,7 @@ import dev.lockstep.colo.volume.VhostUserSocket;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.qmp.QmpException;
+import java.io.Closeable;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
@@ -438,9 +439,15 @@ public final class ReplicaNode implements Side {
     /// Stops without notifying the peer, flushing or storing a clean stop, as if the process had been killed.
     public void crash() throws IOException {
         closing = true;
-        monitor.daemon().quit();
         actor.close();
         executor.peer().close();
+        // This wakes the node's owner, which must find nothing left to stop cleanly.
+        monitor.daemon().quit();
+        release();
+    }
+
+    /// Two threads that took turns at the stack would close a disk while the path above it still drains.
+    private synchronized void release() throws IOException {
         resources.close();
     }
 
@@ -460,7 +467,7 @@ public final class ReplicaNode implements Side {
     void closeUnbounded() throws IOException {
         closing = true;
         monitor.daemon().quit();
-        try (resources) {
+        try (Closeable _ = this::release) {
             if (!actor.isEnded()) {
                 stop();
             }
