@@ -21,12 +21,13 @@ import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 
 /// Builds the AOT caches that shorten start-up.
 ///
 /// Each family of commands has its own training run and its own cache, because all classes of a
 /// cache are loaded at every start. The families are the NBD server, the tools with and without
-/// NBD, replication servers, the daemon, and monitor clients.
+/// NBD, replication servers, the daemon, monitor clients, and backups.
 ///
 /// The build runs this source file after packaging: `java StartCaches.java DIRECTORY OPTION...`,
 /// with the JVM options that the launcher uses. The caches are `DIRECTORY/*.aot`. The program works
@@ -88,7 +89,7 @@ final class StartCaches {
     private static final String DAEMON =
             "daemon --chardev socket,id=qmp,path=qmp,server=on,wait=off --monitor chardev=qmp"
                     + " --blockdev file,node-name=file,filename=base --blockdev raw,node-name=base,file=file"
-                    + " --device virtio-blk,id=guest,drive=base"
+                    + " --device virtio-blk,id=guest,drive=base --blockdev file,node-name=saved,filename=saved"
                     + " --nbd-server addr.type=unix,addr.path=served --export nbd,id=disk,node-name=base";
 
     /// A host of a cluster whose etcd does not run. It answers queries.
@@ -105,6 +106,12 @@ final class StartCaches {
             "ctl --monitor unix:qmp query-named-block-nodes",
             "colo status --monitor @a.qmp --tls-psk keys",
             "colo status --json --monitor @a.qmp --tls-psk keys");
+
+    private static final List<String> BACKUP = List.of(
+            "backup run --monitor unix:qmp --disk saved --repo repository",
+            "backup run --monitor unix:qmp --disk saved --repo repository",
+            "backup verify --repo repository",
+            "backup list --repo repository");
 
     /// The JVM that will run the program: this one, or `-Druntime=DIRECTORY`.
     private final String runtime = System.getProperty("runtime", System.getProperty("java.home"));
@@ -128,12 +135,11 @@ final class StartCaches {
         try {
             new StartCaches(target, given.subList(1, given.size()), directory).make();
         } finally {
-            try (DirectoryStream<Path> left = Files.newDirectoryStream(directory)) {
-                for (Path file : left) {
+            try (Stream<Path> left = Files.walk(directory)) {
+                for (Path file : left.toList().reversed()) {
                     Files.delete(file);
                 }
             }
-            Files.delete(directory);
         }
     }
 
@@ -143,6 +149,7 @@ final class StartCaches {
         makeDisk("a");
         makeDisk("b");
         makeDisk("base");
+        makeDisk("saved");
         makeKey();
         choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp", "@host.nbd", "@host.qmp", "@etcd");
         Process daemon = start("daemon", List.of(DAEMON));
@@ -157,7 +164,9 @@ final class StartCaches {
         }
         server.destroy();
         if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp") && listens(host, "host.control")) {
+            Process backups = start("backup", BACKUP);
             await(launch("roles", List.of("-XX:TieredStopAtLevel=1"), ROLE_CHANGES));
+            keep("backup", backups);
             keep("monitor", start("monitor", MONITOR));
         }
         node.destroy();
