@@ -133,11 +133,15 @@ class Ours:
             for _ in range(count):
                 client.start_write().await_write()
                 self.snapshot("many")
-        self.load.fill(self.use("many"), self.load.size)
+        for volume in ("many", "plain"):
+            self.load.fill(self.use(volume), self.load.size)
         for title, mode in {"reads": "randread", "repeated writes": "randwrite"}.items():
-            rounds = [[self.load.random(self.use(volume), "--iodepth=32", "--time_based", mode=mode)["iops"] for volume in ("many", "plain")]
-                      for _ in range(self.load.rounds)]
-            self.cells[f"{title} with {count} snapshots"] = ratio(*zip(*rounds))
+            rates = {"many": [], "plain": []}
+            for number in range(2 * self.load.rounds):
+                for volume in list(rates)[::-1 if number % 2 else 1]:
+                    os.sync()
+                    rates[volume].append(self.load.random(self.use(volume), "--iodepth=32", "--time_based", mode=mode)["iops"])
+            self.cells[f"{title} with {count} snapshots"] = ratio(*rates.values())
 
     def revert(self, title, volume, changed):
         snapshot = self.snapshot(volume)
@@ -148,14 +152,18 @@ class Ours:
         return snapshot
 
     def clone(self, title, snapshot):
-        name = f"c{next(self.numbers)}"
-
         def create_and_write():
+            name = f"c{next(self.numbers)}"
             self.cluster.command("alpha", "volume", "create", name, "--from", snapshot)
             with contextlib.closing(self.cluster.connect("alpha", name)) as client:
                 client.start_write().await_write()
 
-        self.cells[f"clone, {title}"] = f"{timed(create_and_write):.2f} s"
+        times = []
+        for _ in range(self.load.rounds):
+            times.append(timed(create_and_write))
+            # The clone becomes independent first, because its copy would compete with the next one.
+            self.cluster.await_healthy()
+        self.cells[f"clone, {title}"] = f"{statistics.median(times):.2f} s ({min(times):.2f} to {max(times):.2f})"
 
     def heap(self):
         self.create("heap", self.load.size, self.load.size)
