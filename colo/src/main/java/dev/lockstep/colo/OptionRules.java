@@ -12,6 +12,8 @@ public final class OptionRules {
     /// 1 to 31 characters, as QEMU's node names: `NAME/SESSION` must fit an export's name too.
     private static final Pattern NAME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
 
+    private static final Pattern VOLUME_NAME = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._-]{0,62}");
+
     /// One cluster each for the active and the hidden disk.
     private static final long BUFFER_BYTES_MIN = 128L << 10;
 
@@ -22,6 +24,17 @@ public final class OptionRules {
         if (!NAME.matcher(name).matches()) {
             throw new IllegalArgumentException(
                     "--name '%s' must be 1 to 31 letters, digits, '.', '_' and '-', starting with a letter"
+                            .formatted(name));
+        }
+    }
+
+    /// Checks the name of a volume on a host that serves many.
+    ///
+    /// @hidden
+    public static void checkVolumeName(String name) {
+        if (!VOLUME_NAME.matcher(name).matches()) {
+            throw new IllegalArgumentException(
+                    "the volume name '%s' must be 1 to 63 letters, digits, '.', '_' and '-', starting with a letter or a digit"
                             .formatted(name));
         }
     }

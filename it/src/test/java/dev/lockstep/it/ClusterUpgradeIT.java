@@ -136,6 +136,9 @@ class ClusterUpgradeIT {
                 String refusal = monitor.attempt("snapshot-create", "{\"names\": [\"vm1@x\"]}")
                         .toString();
                 assertTrue(refusal.matches(".*needs a newer release on (b, )?c;.*"), refusal);
+                refusal = monitor.attempt("volume-create", "{\"name\": \"1st\", \"size\": 4096}")
+                        .toString();
+                assertTrue(refusal.matches(".*such a name needs a newer release on (b, )?c;.*"), refusal);
             }
         }
     }

@@ -163,8 +163,8 @@ class ClusterVolumesIT {
     @Test
     void bad_requests_are_rejected_and_leave_nothing() throws Exception {
         ClusterClient client = cluster.on("c");
-        for (String name : List.of("", "../x", "a/b", "-rf", "a b", "a\nb", "<b>", "é", "x".repeat(32))) {
-            assertRejected("must be 1 to 31 letters", () -> client.create(name, SIZE, 2));
+        for (String name : List.of("", "../x", "a/b", "-rf", "a b", "a\nb", "<b>", "é", "x".repeat(64))) {
+            assertRejected("must be 1 to 63 letters", () -> client.create(name, SIZE, 2));
             assertRejected("there is no volume", () -> client.delete(name));
             assertRejected("there is no host", () -> client.drain(name, false, false));
         }

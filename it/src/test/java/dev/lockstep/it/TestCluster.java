@@ -66,10 +66,10 @@ final class TestCluster implements AutoCloseable {
                 "",
                 pool(host),
                 capacityBytes,
-                new Address.Unix(directory.resolve(host + ".nbd")),
+                new Address.Unix(directory.resolve(fileName(host) + ".nbd")),
                 new Address.Tcp("127.0.0.1", Ports.free()),
                 new Address.Tcp("127.0.0.1", Ports.free()),
-                new Address.Unix(directory.resolve(host + ".control")),
+                new Address.Unix(directory.resolve(fileName(host) + ".control")),
                 arbiter,
                 PairTls.NONE,
                 false,
@@ -132,7 +132,12 @@ final class TestCluster implements AutoCloseable {
     }
 
     Path pool(String host) {
-        return directory.resolve("pool-" + host);
+        return directory.resolve("pool-" + fileName(host));
+    }
+
+    /// Returns a host's name without its domain.
+    static String fileName(String host) {
+        return host.replaceFirst("\\..*", "");
     }
 
     /// Returns the hosts whose pools have a replica of a volume.

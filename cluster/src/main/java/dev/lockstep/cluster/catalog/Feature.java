@@ -18,6 +18,9 @@ public enum Feature {
     SCHEDULES("running schedules", 2),
     VHOST_USER("vhost-user-blk", 2),
     IO_LIMITS("limiting I/O", 2),
+    /// Names of volumes that start with a digit or have over 31 characters, and of hosts with over 63.
+    LONG_NAMES("such a name", 2),
+    REBALANCING("rebalancing", 2),
     ;
 
     private final String description;

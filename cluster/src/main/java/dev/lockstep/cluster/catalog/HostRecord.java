@@ -33,7 +33,7 @@ public record HostRecord(String name, String zone, String listen, String monitor
     }
 
     public HostRecord {
-        Names.checkLabel("host name", name);
+        Names.checkHost(name);
         if (!zone.isEmpty()) {
             Names.checkLabel("zone", zone);
         }

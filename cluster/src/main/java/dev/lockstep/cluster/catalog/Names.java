@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.catalog;
 
+import java.util.Map;
+import java.util.Optional;
 import java.util.HexFormat;
 import java.util.UUID;
 import java.util.regex.Pattern;
@@ -8,30 +10,71 @@ import java.util.regex.Pattern;
 ///
 /// @hidden
 public final class Names {
-    private static final Pattern VOLUME = Pattern.compile("[A-Za-z][A-Za-z0-9._-]{0,30}");
-    private static final Pattern LABEL = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._-]{0,62}");
-    private static final int SHOWN_CHARS_MAX = 80;
+    /// The length of the longest name of a volume, a snapshot or a zone.
+    public static final int LABEL_CHARS_MAX = 63;
+
+    /// The limit of DNS for a fully qualified name.
+    private static final int HOST_CHARS_MAX = 253;
+
+    private static final Pattern NAME = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._-]*");
+
+    /// The names of volumes that hosts without [Feature#LONG_NAMES] accept.
+    private static final Pattern SHORT_VOLUME = Pattern.compile("[A-Za-z].{0,30}");
+
+    private static final int SHOWN_CHARS_MAX = HOST_CHARS_MAX;
 
     private Names() {}
 
     /// Rejects an invalid volume name with an [IllegalArgumentException].
     public static void checkVolume(String name) {
-        if (!VOLUME.matcher(name).matches()) {
-            throw new IllegalArgumentException(
-                    "the volume name %s must be 1 to 31 letters, digits, '.', '_' and '-', starting with a letter"
-                            .formatted(quote(name)));
-        }
+        checkLabel("volume name", name);
     }
 
-    /// Rejects an invalid host name, zone or ID with an [IllegalArgumentException].
+    /// Rejects an invalid host name with an [IllegalArgumentException].
+    public static void checkHost(String name) {
+        check("host name", name, HOST_CHARS_MAX);
+    }
+
+    /// Rejects an invalid snapshot name, zone or ID with an [IllegalArgumentException].
     ///
     /// @param kind what the name is, for the message
     public static void checkLabel(String kind, String name) {
-        if (!LABEL.matcher(name).matches()) {
+        check(kind, name, LABEL_CHARS_MAX);
+    }
+
+    private static void check(String kind, String name, int charsMax) {
+        if (name.length() > charsMax || !NAME.matcher(name).matches()) {
             throw new IllegalArgumentException(
-                    "the %s %s must be 1 to 63 letters, digits, '.', '_' and '-', starting with a letter or a digit"
-                            .formatted(kind, quote(name)));
+                    "the %s %s must be 1 to %d letters, digits, '.', '_' and '-', starting with a letter or a digit"
+                            .formatted(kind, quote(name), charsMax));
         }
+    }
+
+    /// Returns why some hosts would take a valid volume name for an invalid one; empty if none would.
+    public static Optional<String> volumeObstacle(ClusterView view, String name) {
+        return Feature.LONG_NAMES
+                .obstacle(view)
+                .filter(_ -> !SHORT_VOLUME.matcher(name).matches())
+                .map(it -> it + ", or choose a name of up to 31 characters that starts with a letter");
+    }
+
+    /// Returns why some hosts would take a valid host name for an invalid one; empty if none would.
+    public static Optional<String> hostObstacle(Catalog catalog, String name) {
+        return name.length() <= LABEL_CHARS_MAX
+                ? Optional.empty()
+                : Feature.LONG_NAMES
+                        .obstacle(new ClusterView(catalog, Map.of(), Map.of(), Map.of(), null))
+                        .map(it -> it + ", or pass a --name of up to 63 characters");
+    }
+
+    /// Returns a derived name that fits into a length. The end of a longer one is replaced by a hash of the
+    /// whole, so that names with the same beginning stay different.
+    public static String shorten(String name, int charsMax) {
+        if (name.length() <= charsMax) {
+            return name;
+        }
+        String hash = "-" + HexFormat.of().toHexDigits(name.hashCode());
+        return name.substring(0, charsMax - hash.length()) + hash;
     }
 
     /// Quotes unchecked text for a message, without control characters and with a limited length.

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.guest;
 
+import dev.lockstep.cluster.catalog.Names;
 import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
@@ -12,7 +13,7 @@ import java.util.stream.Collectors;
 public record Definition(
         String name, String uuid, String xml, long memoryBytes, Set<String> volumes, int restartAfterSeconds) {
     /// Leaves room in a volume's name for a disk's target and a number.
-    private static final int PREFIX_CHARS_MAX = 20;
+    private static final int PREFIX_CHARS_MAX = 50;
 
     public Definition {
         volumes = Set.copyOf(volumes);
@@ -34,19 +35,18 @@ public record Definition(
 
     /// Returns how the names of the volumes begin that are created for a guest.
     public static String volumePrefix(String guest) {
-        String valid = guest.replaceAll("[^A-Za-z0-9._-]", "-").replaceFirst("^(?![A-Za-z])", "vm");
-        return valid.substring(0, Math.min(valid.length(), PREFIX_CHARS_MAX));
+        String valid = guest.replaceAll("[^A-Za-z0-9._-]", "-").replaceFirst("^(?![A-Za-z0-9])", "vm");
+        return Names.shorten(valid, PREFIX_CHARS_MAX);
     }
 
     /// Returns the name that each volume has in a copy of this guest: `vm1-vda` becomes `vm2-vda`.
     public Map<String, String> volumesOfCopy(String copy) {
+        return volumes.stream().collect(Collectors.toMap(it -> it, it -> copy.equals(name) ? it : rename(it, copy)));
+    }
+
+    private String rename(String volume, String copy) {
         String prefix = volumePrefix(name);
-        return volumes.stream()
-                .collect(Collectors.toMap(
-                        it -> it,
-                        it -> copy.equals(name)
-                                ? it
-                                : volumePrefix(copy)
-                                        + (it.startsWith(prefix) ? it.substring(prefix.length()) : "-" + it)));
+        String suffix = volume.startsWith(prefix) ? volume.substring(prefix.length()) : "-" + volume;
+        return Names.shorten(volumePrefix(copy) + suffix, Names.LABEL_CHARS_MAX);
     }
 }

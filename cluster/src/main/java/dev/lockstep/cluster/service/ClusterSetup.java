@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -63,6 +64,10 @@ public final class ClusterSetup {
             }
         }
         if (known == null) {
+            Optional<String> unreadable = Names.hostObstacle(catalog, wanted.name());
+            if (unreadable.isPresent()) {
+                throw refusal(wanted, unreadable.get());
+            }
             return wanted;
         }
         if (known.mode() == HostRecord.Mode.REMOVED) {

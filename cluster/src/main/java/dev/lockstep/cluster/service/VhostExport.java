@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VhostSockets;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.nbd.Address;
@@ -14,6 +15,9 @@ import org.slf4j.LoggerFactory;
 
 /// The vhost-user-blk socket of one volume. A host whose clients use TCP has none. Used only by the volume's worker.
 final class VhostExport {
+    /// A guest sees no more of a serial number, and tells its disks apart by it.
+    private static final int SERIAL_CHARS_MAX = 20;
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final String name;
@@ -36,11 +40,12 @@ final class VhostExport {
         try {
             VhostSockets.createDirectory(nbdSocket);
             Path socket = VhostSockets.of(nbdSocket, name);
-            nodes.serveVhostUser(name, socket);
+            nodes.serveVhostUser(name, Names.shorten(name, SERIAL_CHARS_MAX), socket);
             listening = true;
             // The directory decides who may connect.
             Files.setPosixFilePermissions(socket, PosixFilePermissions.fromString("rw-rw-rw-"));
-        } catch (IOException e) {
+        } catch (IOException | IllegalArgumentException e) {
+            // A long name in a deep directory can exceed the limit of a socket's path.
             if (!Objects.equals(e.getMessage(), failure)) {
                 LOG.warn("{}: there is no vhost-user-blk socket: {}", name, e.getMessage());
             }

@@ -128,6 +128,10 @@ final class VolumeCreation implements AutoCloseable {
                 if (view.catalog().get(Catalog.VOLUMES + name).isPresent()) {
                     throw new IOException("a volume with that name exists; choose another name");
                 }
+                Optional<String> unreadable = Names.volumeObstacle(view, name);
+                if (unreadable.isPresent()) {
+                    throw new IOException(unreadable.get());
+                }
                 Optional<String> obstacle = Feature.VOLUME_IDS.obstacle(view);
                 if (view.catalog().hasRemains(name) && obstacle.isPresent()) {
                     throw new IOException(

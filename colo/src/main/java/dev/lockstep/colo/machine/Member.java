@@ -13,14 +13,14 @@ public record Member(String name, String listen, String monitor) {
     /// @hidden
     public static final String PEER = "";
 
-    private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._:\\[\\]-]{1,64}");
+    private static final Pattern NAME = Pattern.compile("[A-Za-z0-9._:\\[\\]-]{1,253}");
     private static final Pattern ADDRESS = Pattern.compile("[!-~&&[^,;]]+");
 
     /// @throws IllegalArgumentException if the name or an address cannot be stored
     public Member {
         if (!NAME.matcher(name).matches()) {
             throw new IllegalArgumentException(
-                    "'%s' is not a valid member name; use up to 64 letters, digits, dots, colons, dashes and underscores"
+                    "'%s' is not a valid member name; use up to 253 letters, digits, dots, colons, dashes and underscores"
                             .formatted(name));
         }
         if (!ADDRESS.matcher(listen).matches() || !ADDRESS.matcher(monitor).matches()) {

@@ -41,8 +41,9 @@ public record Membership(
     /// The value of `minReplicas` that requires every member except newcomers.
     public static final int ALL = -1;
 
-    /// The space for the text form in a slot of the state file.
-    private static final int TEXT_BYTES_MAX = 1400;
+    /// The space for the text form in a slot of the state file. It holds six members with the longest names and
+    /// IPv6 addresses. Release ab7866c3 accepts 1400 bytes.
+    private static final int TEXT_BYTES_MAX = 5000;
 
     private static final int FIELDS = 7;
     private static final Pattern WRITER = Pattern.compile("[!-~&&[^,;]]+");

@@ -148,7 +148,7 @@ public final class NodeHost implements AutoCloseable {
 
     /// Returns the volume with a name. It is created with this identity if there is none.
     private HostedVolume entry(String volume, VolumeIdentity identity) {
-        OptionRules.checkName(volume);
+        OptionRules.checkVolumeName(volume);
         return volumes.computeIfAbsent(volume, _ -> {
             if (closed) {
                 throw new IllegalStateException("cannot serve '%s': the host has stopped".formatted(volume));
@@ -168,6 +168,7 @@ public final class NodeHost implements AutoCloseable {
     /// Begins the options of a replica on this host, with the host's addresses, credentials and arbiter.
     public NodeOptions.Builder replicaOptions(String volume, Disks disks, List<Member> members) {
         return NodeOptions.builder(volume, disks)
+                .hosted()
                 .mode(Mode.SYNC)
                 .members(options.name(), members)
                 .export(options.export())
@@ -295,8 +296,8 @@ public final class NodeHost implements AutoCloseable {
     }
 
     /// Also exports a volume as a vhost-user-blk device, until it is detached.
-    public void serveVhostUser(String volume, Path socket) throws IOException {
-        require(volume).volume().serveVhostUser(volume, socket);
+    public void serveVhostUser(String volume, String serial, Path socket) throws IOException {
+        require(volume).volume().serveVhostUser(volume, serial, socket);
     }
 
     /// Limits the requests of this host's clients of a volume, all together. An unknown volume is ignored.

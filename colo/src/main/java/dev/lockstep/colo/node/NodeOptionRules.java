@@ -24,7 +24,6 @@ final class NodeOptionRules {
     }
 
     static void checkAddresses(NodeOptions options, boolean protectedOrAllowed) {
-        OptionRules.checkName(options.name);
         OptionRules.checkPrivate("--monitor", options.monitor, protectedOrAllowed);
         OptionRules.checkDistinct("--export", options.export, "--monitor", options.monitor);
         if (options.listen != null) {

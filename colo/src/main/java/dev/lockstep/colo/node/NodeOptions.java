@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import java.util.function.Consumer;
 import static dev.lockstep.colo.node.NodeOptionRules.required;
 
 import dev.lockstep.block.graph.Gate;
@@ -124,6 +125,7 @@ public final class NodeOptions {
         clientTimeoutNanos = given.clientTimeout
                 .map(Duration::toNanos)
                 .orElse(expires ? CLIENT_TIMEOUT_DEFAULT.toNanos() : Long.MAX_VALUE);
+        given.nameCheck.accept(name);
         NodeOptionRules.checkAddresses(this, given.insecure || tls.isOn());
         NodeOptionRules.checkCombinations(this, given);
         check(given.members.self().isEmpty() || given.peerTarget == null, "--member and --peer exclude each other");
@@ -218,6 +220,7 @@ public final class NodeOptions {
         private boolean force;
         private boolean supervised;
         private boolean insecure;
+        private Consumer<String> nameCheck = OptionRules::checkName;
         private PairTls tls = PairTls.NONE;
         private UnaryOperator<Gate> diskDecorator = UnaryOperator.identity();
         private ImageLayer imageLayer = ImageLayer.NONE;
@@ -227,6 +230,12 @@ public final class NodeOptions {
         private Builder(String name, Disks disks) {
             this.name = name;
             this.disks = disks;
+        }
+
+        /// Accepts the names that the volumes of a [NodeHost] can have.
+        Builder hosted() {
+            nameCheck = OptionRules::checkVolumeName;
+            return this;
         }
 
         /// Gives the node a fixed role at its start, as `colo primary` and `colo secondary` do.

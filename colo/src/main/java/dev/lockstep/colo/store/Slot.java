@@ -37,7 +37,7 @@ import java.util.zip.CRC32C;
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
 /// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
 /// and ignore `stamp` and `node`. The checksum covers every byte before its own line. In its file empty lines follow,
-/// up to [#BYTES_MAX], so that a slot never changes its size.
+/// up to [#BYTES], so that a slot keeps its size. Only very long names of members take it to [#BYTES_MAX].
 record Slot(
         long sequence,
         DurableRecord record,
@@ -49,8 +49,12 @@ record Slot(
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
 
-    /// 64 ancestors of 33 characters are 2112, a membership record is up to 1400, and the other lines stay below 580.
-    static final int BYTES_MAX = 4096;
+    /// 64 ancestors of 33 characters are 2112, and the other lines stay below 580 with a member's name of 64.
+    /// That leaves 1400 for a membership record.
+    static final int BYTES = 4096;
+
+    /// Holds the longest name and the longest membership record.
+    static final int BYTES_MAX = 2 * BYTES;
 
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
@@ -88,8 +92,8 @@ record Slot(
     /// Returns the content of the slot's file.
     byte[] padded() {
         byte[] text = encode();
-        byte[] bytes = Arrays.copyOf(text, BYTES_MAX);
-        Arrays.fill(bytes, text.length, BYTES_MAX, (byte) '\n');
+        byte[] bytes = Arrays.copyOf(text, text.length <= BYTES ? BYTES : BYTES_MAX);
+        Arrays.fill(bytes, text.length, bytes.length, (byte) '\n');
         return bytes;
     }
 

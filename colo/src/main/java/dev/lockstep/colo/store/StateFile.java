@@ -277,7 +277,7 @@ public final class StateFile implements AutoCloseable {
     private void prepare() throws IOException {
         try {
             lockFile.claim();
-            Files.write(temporary(), new byte[SLOTS * Slot.BYTES_MAX]);
+            Files.write(temporary(), new byte[SLOTS * Slot.BYTES]);
         } catch (IOException e) {
             Files.deleteIfExists(temporary());
             throw new IOException(
@@ -310,6 +310,7 @@ public final class StateFile implements AutoCloseable {
         }
         try (FileChannel channel = FileChannel.open(slot, StandardOpenOption.WRITE)) {
             writeFully(channel, bytes);
+            channel.truncate(bytes.length);
             channel.force(false);
         }
     }

@@ -151,11 +151,11 @@ public final class HostVolume {
         replica = node;
     }
 
-    /// Exports a disk as a vhost-user-blk device until [#close]. Its name is the device's serial number. The disk need
-    /// not be known yet: a front end that arrives too early waits briefly, and is then disconnected.
-    public void serveVhostUser(String disk, Path socket) throws IOException {
+    /// Exports a disk as a vhost-user-blk device until [#close]. The disk need not be known yet: a front end
+    /// that arrives too early waits briefly, and is then disconnected.
+    public void serveVhostUser(String disk, String serial, Path socket) throws IOException {
         clients.add(VhostUserServer.listen(
-                socket, () -> openSession(disk), new DeviceOptions(disk, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
+                socket, () -> openSession(disk), new DeviceOptions(serial, SECTOR_BYTES, DeviceOptions.QUEUES_MAX)));
     }
 
     private VolumeSession openSession(String disk) throws BlockException {

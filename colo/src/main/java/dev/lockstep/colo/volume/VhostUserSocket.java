@@ -27,6 +27,6 @@ public record VhostUserSocket(String disk, Path path) {
                     "cannot export a disk on %s: write --vhost-user-blk DISK=PATH, where DISK is one of: %s"
                             .formatted(path, String.join(", ", names)));
         }
-        volume.serveVhostUser(name, path);
+        volume.serveVhostUser(name, name, path);
     }
 }

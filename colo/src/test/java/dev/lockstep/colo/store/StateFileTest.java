@@ -79,16 +79,21 @@ class StateFileTest {
         DurableRecord record = following(Long.MAX_VALUE).of(identity.at(Long.MAX_VALUE));
         store(record);
         assertEquals(Optional.of(record), load());
-        String name = "n".repeat(64);
+        assertSlotHolds(record, 64, 1400, Slot.BYTES);
+        assertSlotHolds(record, 253, 5000, Slot.BYTES_MAX);
+    }
+
+    private static void assertSlotHolds(DurableRecord record, int nameChars, int membershipChars, int slotBytes) {
+        String name = "n".repeat(nameChars);
         Membership largest = new Membership(
                 Long.MAX_VALUE,
                 name,
-                List.of(new Member(name, "l".repeat(1139), "m")),
+                List.of(new Member(name, "l".repeat(membershipChars - 3 * nameChars - 69), "m")),
                 Set.of(name),
                 Set.of(),
                 1,
                 Set.of());
-        assertEquals(1400, largest.format().length());
+        assertEquals(membershipChars, largest.format().length());
         Slot slot = new Slot(
                 Long.MAX_VALUE,
                 record,
@@ -96,6 +101,7 @@ class StateFileTest {
                 Optional.of(new Enrolment(name, Optional.of(largest))),
                 Long.MAX_VALUE,
                 Optional.of(record.identity().pair()));
+        assertEquals(slotBytes, slot.padded().length);
         assertEquals(Optional.of(slot), Slot.decode(slot.padded()));
     }
 
@@ -166,7 +172,7 @@ class StateFileTest {
                 byte[] before = Files.readAllBytes(kept);
                 file.store(following(epoch * 1_000_000L));
                 assertArrayEquals(before, Files.readAllBytes(kept));
-                assertEquals(Slot.BYTES_MAX, Files.size(StateFile.slot(state(), epoch % 2)));
+                assertEquals(Slot.BYTES, Files.size(StateFile.slot(state(), epoch % 2)));
             }
         }
     }
