@@ -83,7 +83,7 @@ class ClusterNamesIT {
             await().atMost(TIMEOUT)
                     .until(() -> Repository.exists(stored)
                             && !Repository.readManifest(stored).backups().isEmpty());
-            String _ = run(cluster.config(survivor), "backup restore --volume %s --as 42 %s".formatted(VOLUME, repo));
+            String _ = run(cluster.config(survivor), "backup restore --volume 42 %s/volumes/%s".formatted(repo, VOLUME));
             client.assertFilled("42", 3, 2);
             assertTrue(Files.exists(VhostSockets.of(nbdSocket, "42")));
 

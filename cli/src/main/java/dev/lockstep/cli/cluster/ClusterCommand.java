@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.cluster.catalog.RebalanceMove;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
@@ -82,7 +83,7 @@ public final class ClusterCommand implements Callable<Integer> {
                     return Stream.concat(
                                     status.attention().stream(),
                                     status.volumes().stream()
-                                            .filter(volume -> !volume.settled())
+                                            .filter(volume -> !volume.settled() && !isRebalanced(status, volume))
                                             .map(StatusText::progress))
                             .findFirst()
                             .orElse("");
@@ -90,6 +91,14 @@ public final class ClusterCommand implements Callable<Integer> {
             }
             ClusterStatus status = client.status();
             print(RecordJson.tree(status), StatusText.of(status));
+        }
+
+        /// Rebalancing can take hours, and the volume keeps its replicas meanwhile.
+        private static boolean isRebalanced(ClusterStatus status, VolumeStatus volume) {
+            return status.problems().stream()
+                    .filter(problem -> problem.cause().equals(RebalanceMove.CAUSE))
+                    .flatMap(problem -> problem.effects().stream())
+                    .anyMatch(effect -> effect.volumes().contains(volume.name()));
         }
     }
 
@@ -283,6 +292,21 @@ public final class ClusterCommand implements Callable<Integer> {
                                 + " It does not slow a replica that only catches up, or a rebuild for which writes wait.")
         private @Nullable Bytes rebuildRate;
 
+        @Option(
+                names = "--rebalance",
+                paramLabel = "on|off",
+                description =
+                        "Whether replicas move, one at a time, to new hosts, off filling pools and out of shared zones. A new cluster has on.")
+        private @Nullable String rebalance;
+
+        @Option(
+                names = "--rebalance-after",
+                paramLabel = "TIME",
+                converter = Converters.Interval.class,
+                description =
+                        "How long rebalancing waits after a host has joined, returned or been resumed, and after a rebuild. A new cluster has 10m.")
+        private @Nullable Duration rebalanceAfter;
+
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
             ObjectNode changes = Json.object();
@@ -294,8 +318,15 @@ public final class ClusterCommand implements Callable<Integer> {
             if (rebuildRate != null) {
                 changes.put("rebuild-rate", rebuildRate.count());
             }
+            putSeconds(changes, "rebalance-after", rebalanceAfter);
+            if (rebalance != null) {
+                if (!List.of("on", "off").contains(rebalance)) {
+                    throw new UsageError("--rebalance must be on or off, not " + Names.quote(rebalance));
+                }
+                changes.put("rebalance", rebalance.equals("on"));
+            }
             if (changes.isEmpty()) {
-                throw new UsageError("pass --replace-after, --rebuild-rate, --scrub-interval or --scrub-rate");
+                throw new UsageError("pass --replace-after, --rebuild-rate, --rebalance, --rebalance-after, --scrub-interval or --scrub-rate");
             }
             JsonNode settings = client.configure(changes);
             // The service of an earlier release returns nothing.
@@ -326,6 +357,13 @@ public final class ClusterCommand implements Callable<Integer> {
                         rate == 0
                                 ? "Rebuilds run at full speed."
                                 : "Each host sends up to %s/s for rebuilds.".formatted(Sizes.human(rate)));
+            }
+            if (changes.has("rebalance") || changes.has("rebalance-after")) {
+                lines.add(
+                        settings.at("/rebalance/enabled").asBoolean()
+                                ? "Replicas are rebalanced once all hosts have been steady for %s s."
+                                        .formatted(settings.at("/rebalance/afterSeconds"))
+                                : "Rebalancing is switched off. A move that has begun is completed.");
             }
             if (changes.has("scrub-interval") || changes.has("scrub-rate")) {
                 long interval = settings.at("/scrub/intervalSeconds").asLong();

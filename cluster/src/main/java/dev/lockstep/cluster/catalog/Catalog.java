@@ -91,6 +91,9 @@ public final class Catalog {
             if (key.equals(RebuildSettings.KEY) && value.isPresent()) {
                 RebuildSettings _ = RecordJson.parse(value.get(), RebuildSettings.class);
             }
+            if (key.equals(RebalanceSettings.KEY) && value.isPresent()) {
+                RebalanceSettings _ = RecordJson.parse(value.get(), RebalanceSettings.class);
+            }
             if (key.startsWith(VolumeSettings.PREFIX) && value.isPresent()) {
                 VolumeSettings _ = RecordJson.parse(value.get(), VolumeSettings.class);
             }

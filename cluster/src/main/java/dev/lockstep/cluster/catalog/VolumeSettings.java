@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.catalog;
 
+import java.util.Set;
+import java.util.HashSet;
 import dev.lockstep.block.filter.throttle.Rate;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
@@ -10,13 +12,15 @@ import org.jspecify.annotations.Nullable;
 /// @param bytesPerSecond the most bytes that are read and written per second; 0 for no limit
 /// @param placedFor the host of the volume's guest at the last `volume move`. No replica moves there by itself. Empty
 ///     for none
+/// @param movedFrom the hosts from which `volume move` has taken a replica. Rebalancing returns none to them
+/// @param movedTo the hosts that `volume move` has named as the target. Rebalancing leaves their replicas
 ///
 /// @hidden
-public record VolumeSettings(long iops, long bytesPerSecond, String placedFor) {
+public record VolumeSettings(long iops, long bytesPerSecond, String placedFor, Set<String> movedFrom, Set<String> movedTo) {
     /// The start of the keys, relative to the catalog. The volume's ID follows.
     static final String PREFIX = "volume-settings/";
 
-    public static final VolumeSettings DEFAULT = new VolumeSettings(0, 0, "");
+    public static final VolumeSettings DEFAULT = new VolumeSettings(0, 0, "", Set.of(), Set.of());
 
     /// Below these limits, a guest's requests would time out in the queue.
     private static final long IOPS_MIN = 10;
@@ -25,6 +29,8 @@ public record VolumeSettings(long iops, long bytesPerSecond, String placedFor) {
 
     public VolumeSettings {
         Objects.requireNonNull(placedFor);
+        movedFrom = Set.copyOf(Objects.requireNonNullElse(movedFrom, Set.of()));
+        movedTo = Set.copyOf(Objects.requireNonNullElse(movedTo, Set.of()));
         if (iops != 0 && (iops < IOPS_MIN || iops > Rate.MAX)) {
             throw new IllegalArgumentException("--iops must be between 10 and 10^15, or 0 for no limit");
         }
@@ -47,12 +53,26 @@ public record VolumeSettings(long iops, long bytesPerSecond, String placedFor) {
     public VolumeSettings withLimits(@Nullable Long nextIops, @Nullable Long nextBytesPerSecond) {
         return new VolumeSettings(
                 Objects.requireNonNullElse(nextIops, iops),
-                Objects.requireNonNullElse(nextBytesPerSecond, bytesPerSecond),
-                placedFor);
+                Objects.requireNonNullElse(nextBytesPerSecond, bytesPerSecond), placedFor, movedFrom, movedTo);
     }
 
     public VolumeSettings withPlacedFor(String host) {
-        return new VolumeSettings(iops, bytesPerSecond, host);
+        return new VolumeSettings(iops, bytesPerSecond, host, movedFrom, movedTo);
+    }
+
+    /// Returns the settings after an operator's move.
+    ///
+    /// @param to null if the cluster has chosen the target
+    public VolumeSettings withMove(String from, @Nullable String to) {
+        Set<String> sources = new HashSet<>(movedFrom);
+        Set<String> targets = new HashSet<>(movedTo);
+        sources.add(from);
+        targets.remove(from);
+        if (to != null) {
+            sources.remove(to);
+            targets.add(to);
+        }
+        return new VolumeSettings(iops, bytesPerSecond, placedFor, sources, targets);
     }
 
     /// Adds these settings of a volume to an edit, unless the catalog has them.

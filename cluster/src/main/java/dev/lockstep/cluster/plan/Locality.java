@@ -6,7 +6,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Comparator;
-import java.util.List;
+
 import java.util.Optional;
 import java.util.function.ToLongFunction;
 
@@ -39,21 +39,17 @@ public final class Locality {
             return Optional.empty();
         }
         String primary = view.membership(volume).orElseThrow().primary();
-        ToLongFunction<String> addedNeighbours = leaving ->
-                placement.neighbours(host, without(volume, leaving)) - placement.neighbours(leaving, volume.hosts());
+        ToLongFunction<String> addedNeighbours = leaving -> placement.addedNeighbours(volume, leaving, host);
         return volume.hosts().stream()
                 .filter(leaving -> addedNeighbours.applyAsLong(leaving) <= 0)
                 .min(Comparator.comparingLong(addedNeighbours)
                         .thenComparing(primary::equals)
                         .thenComparingLong(leaving -> -placement.provisionedBytes(leaving)))
-                .map(leaving -> placement.add(volume.withHosts(without(volume, leaving)), host));
+                .map(leaving -> placement.move(volume, leaving, host));
     }
 
-    private static List<String> without(VolumeRecord volume, String host) {
-        return volume.hosts().stream().filter(it -> !it.equals(host)).toList();
-    }
-
-    private static boolean isHealthy(ClusterView view, VolumeRecord volume) {
+    /// Whether a volume that has a membership record can give up a replica for another.
+    static boolean isHealthy(ClusterView view, VolumeRecord volume) {
         return volume.origin() == null
                 && volume.surplus().isEmpty()
                 && volume.hosts().size() == volume.replicas()

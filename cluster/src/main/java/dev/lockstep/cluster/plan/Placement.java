@@ -125,6 +125,20 @@ public final class Placement {
                 Stream.concat(volume.hosts().stream(), Stream.of(host)).toList());
     }
 
+    /// Returns a volume whose replica on one host moves to another, and counts the new replica.
+    public VolumeRecord move(VolumeRecord volume, String from, String to) {
+        return add(volume.withHosts(without(volume, from)), to);
+    }
+
+    /// Returns how many more pairs of a volume's replicas share a zone after a move.
+    long addedNeighbours(VolumeRecord volume, String from, String to) {
+        return neighbours(to, without(volume, from)) - neighbours(from, volume.hosts());
+    }
+
+    private static List<String> without(VolumeRecord volume, String host) {
+        return volume.hosts().stream().filter(it -> !it.equals(host)).toList();
+    }
+
     /// Returns a volume with as many of its missing hosts as can be found.
     public VolumeRecord fill(VolumeRecord volume) {
         Optional<String> next =

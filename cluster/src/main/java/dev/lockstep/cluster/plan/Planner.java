@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.plan;
 
+import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -64,6 +65,13 @@ public final class Planner {
                 .map(it ->
                         VolumeSettings.of(catalog, it).withPlacedFor("").addTo(new CatalogEdit().put(it), catalog, it))
                 .orElseGet(CatalogEdit::new);
+    }
+
+    /// Whether a host is receiving its first copy of a volume, other than by [Rebalancing].
+    static boolean isCopying(ClusterView view) {
+        Planner planner = new Planner(view, Set.of());
+        return view.catalog().volumes().values().stream()
+                .anyMatch(it -> !planner.targets(it).isEmpty() && !RebalanceMove.concerns(view.catalog(), it));
     }
 
     /// Returns the test for a host that counts as lost if it stays so for `replace-after`.

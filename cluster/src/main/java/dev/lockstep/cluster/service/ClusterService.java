@@ -39,6 +39,7 @@ public final class ClusterService implements AutoCloseable {
     private final QmpServer control = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
     private final Peers peers;
     private final Planning planning;
+    private final Rebalancer rebalancer;
     private final LocalClones clones;
     private final VolumeWorkers workers;
     private final VolumeCreation creation;
@@ -56,6 +57,7 @@ public final class ClusterService implements AutoCloseable {
         this.nodes = nodes;
         peers = new Peers(host, nodes.monitor());
         planning = new Planning(host);
+        rebalancer = new Rebalancer(host, nodes, peers);
         clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
         workers = new VolumeWorkers(
                 host, nodes, name -> new VolumeWorker(name, host, nodes, peers, clones, planning::lost));
@@ -121,7 +123,7 @@ public final class ClusterService implements AutoCloseable {
         register(List.of(snapshotPeers.command()));
         register(List.of(stopGate.command()));
         register(shutdown.commands());
-        register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host)));
+        register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host), rebalancer.command()));
         register(new VolumeCommands(host, scrubber, peers, creation).commands());
         register(new CloneCommands(host, peers, creation, clones, guests).commands());
         register(new RecoveryCommands(host, nodes, peers, workers).commands());
@@ -132,6 +134,7 @@ public final class ClusterService implements AutoCloseable {
         host.start(nodes, CATALOG_TIMEOUT);
         workers.start();
         planning.start();
+        rebalancer.start();
         creation.start();
         scrubber.start();
         guests.start();
@@ -191,6 +194,7 @@ public final class ClusterService implements AutoCloseable {
         guests.close();
         shutdown.close();
         planning.close();
+        rebalancer.close();
         creation.close();
         scrubber.close();
         workers.stop();

@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.cluster.catalog.RebalanceSettings;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -61,7 +63,13 @@ final class HostCommands {
             Long scrubRate,
 
             @Argument("How many bytes per second a host sends to rebuild or move replicas; 0 for no limit.") @Nullable
-            Long rebuildRate) {}
+            Long rebuildRate,
+
+            @Argument("Whether replicas are rebalanced.") @Nullable
+            Boolean rebalance,
+
+            @Argument("How many seconds the hosts must have been steady before replicas are rebalanced.") @Nullable
+            Long rebalanceAfter) {}
 
     private record Limited(@Argument("The volume's name.") String name) {}
 
@@ -186,7 +194,8 @@ final class HostCommands {
                 .withProblems(etcd.notes(view, reports.keySet()).stream()
                         .map(note -> Problem.warning("etcd", note))
                         .toList())
-                .withSchedules(scheduler.status(view));
+                .withSchedules(scheduler.status(view))
+                .withProblems(Rebalancer.problems(view));
     }
 
     private JsonNode etcdMembers() throws IOException, InterruptedException {
@@ -282,6 +291,9 @@ final class HostCommands {
                         }
                         edit.put(RebuildSettings.KEY, new RebuildSettings(request.rebuildRate()));
                     }
+                    if (request.rebalance() != null || request.rebalanceAfter() != null) {
+                        edit.put(RebalanceSettings.KEY, RebalanceSettings.of(view.catalog()).with(request.rebalance(), request.rebalanceAfter()));
+                    }
                     ScrubSettings scrub = ScrubSettings.of(view.catalog());
                     if (request.scrubInterval() != null || request.scrubRate() != null) {
                         edit.put(
@@ -296,7 +308,8 @@ final class HostCommands {
         return Json.object()
                 .put("replaceAfterSeconds", after.settings().replaceAfterSeconds())
                 .put("rebuildBytesPerSecond", RebuildSettings.of(after).bytesPerSecond())
-                .set("scrub", RecordJson.tree(ScrubSettings.of(after)));
+                .<ObjectNode>set("rebalance", RecordJson.tree(RebalanceSettings.of(after)))
+.set("scrub", RecordJson.tree(ScrubSettings.of(after)));
     }
 
     private ClusterClient.Recovery recover(boolean force) throws IOException, InterruptedException {

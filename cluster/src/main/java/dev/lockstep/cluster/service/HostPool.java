@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import java.nio.file.Files;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -220,6 +221,16 @@ final class HostPool implements AutoCloseable {
             throw new IOException(HUNG);
         }
         return use(() -> pool.usedBytes(volume), LIST_TIMEOUT);
+    }
+
+    /// Returns the space that a move of a replica would free; empty if there is none, or its image was adopted.
+    Optional<Long> movableBytes(VolumeRecord volume) throws IOException, InterruptedException {
+        long bytes = usedBytes(volume);
+        return use(
+                () -> pool.find(volume)
+                        .filter(it -> !Files.isSymbolicLink(it.image()))
+                        .map(_ -> bytes),
+                LIST_TIMEOUT);
     }
 
     /// Reads the lineage of a replica; empty if there is none, or it is incomplete or has no valid state.

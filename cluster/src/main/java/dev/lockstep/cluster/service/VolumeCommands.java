@@ -367,7 +367,8 @@ final class VolumeCommands {
         ClusterView _ = host.store().update(view -> {
             VolumeRecord volume = findComplete(view, request.name());
             return VolumeSettings.of(view.catalog(), volume)
-                    .withPlacedFor(
+                    .withMove(request.from(), request.to())
+.withPlacedFor(
                             view.membership(volume).flatMap(Locality::guestHost).orElse(""))
                     .addTo(new CatalogEdit().put(move(view, volume, request)), view.catalog(), volume);
         });
@@ -395,7 +396,7 @@ final class VolumeCommands {
             throw new IOException(obstacle.get() + "; choose another host");
         }
         ReplicaSpace.requireRoom(peers, view, volume, to);
-        return placement.add(volume.withHosts(staying), to);
+        return placement.move(volume, request.from(), to);
     }
 
     /// Repeats a failed step once, because the primary may just be moving to the volume's writer.

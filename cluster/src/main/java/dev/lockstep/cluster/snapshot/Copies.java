@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.snapshot;
 
+import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
@@ -114,7 +115,11 @@ public record Copies(ClusterView view, Map<String, Map<String, Holdings>> report
     public List<String> notes(VolumeRecord volume) {
         List<String> notes = new ArrayList<>();
         List<Snapshot> absent = fewerThan(1, volume, _ -> true);
-        List<Snapshot> lacking = new ArrayList<>(lacking(volume));
+        // The replica that rebalancing moves keeps its snapshots until the new one has them.
+        List<Snapshot> lacking = new ArrayList<>(
+                RebalanceMove.concerns(view.catalog(), volume)
+                        ? fewerThan(volume.replicas(), volume, volume::involves)
+                        : lacking(volume));
         lacking.removeAll(absent);
         if (!lacking.isEmpty()) {
             notes.add("snapshots with fewer than %d copies: %s".formatted(volume.replicas(), names(lacking)));

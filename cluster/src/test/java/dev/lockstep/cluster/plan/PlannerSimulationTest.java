@@ -49,6 +49,7 @@ class PlannerSimulationTest {
         for (int history = 0; history < histories; history++) {
             long seed = Seeds.get() + firstSeed + history;
             SimulatedCluster cluster = new SimulatedCluster(seed, 8, history % 4);
+            cluster.rebalances = history % 3 != 0;
             try {
                 run(cluster);
             } catch (AssertionError | IllegalArgumentException e) {

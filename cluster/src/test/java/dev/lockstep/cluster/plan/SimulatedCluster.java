@@ -37,7 +37,8 @@ import org.jspecify.annotations.Nullable;
 final class SimulatedCluster {
     private static final int REPLACE_AFTER_ROUNDS = 4;
     private static final int VIEW_AGE_MAX = 3;
-    private static final long VOLUME_BYTES = 1L << 30;
+    static final long VOLUME_BYTES = 1L << 30;
+    private static final long POOL_BYTES = 1L << 40;
 
     final Random random;
     final List<String> hosts;
@@ -57,6 +58,17 @@ final class SimulatedCluster {
 
     /// What each host has seen of the writer of each volume.
     private final Map<List<String>, WriterWatch> watches = new HashMap<>();
+
+    /// Whether the planner also rebalances, without any pause.
+    boolean rebalances;
+
+    int rebalanceMoves;
+
+    /// The size of each host's pool, if it is not [#POOL_BYTES].
+    final Map<String, Long> poolBytes = new HashMap<>();
+
+    /// The data in each volume, by ID.
+    final Map<String, Long> dataBytes = new HashMap<>();
 
     int deletedReplicas;
     int staleEdits;
@@ -237,7 +249,26 @@ final class SimulatedCluster {
             CatalogEdit edit = Planner.plan(now, lost);
             assertTrue(edit.changes().size() <= CatalogEdit.KEYS_MAX);
             catalog = catalog.with(edit);
+            if (rebalances) {
+                CatalogEdit move = Rebalancing.plan(view(), pools(), _ -> true);
+                rebalanceMoves += move.changes().isEmpty() ? 0 : 1;
+                catalog = catalog.with(move);
+            }
         }
+    }
+
+    /// Returns what each host would measure in its pool.
+    Map<String, PoolUsage> pools() {
+        Map<String, PoolUsage> pools = new HashMap<>();
+        for (String host : hosts) {
+            Map<String, Long> replicas = volumes.keySet().stream()
+                    .filter(id -> Objects.requireNonNull(volumes.get(id)).replicas.containsKey(host))
+                    .collect(Collectors.toMap(id -> id, id -> dataBytes.getOrDefault(id, 0L)));
+            long total = poolBytes.getOrDefault(host, POOL_BYTES);
+            long used = replicas.values().stream().mapToLong(it -> it).sum();
+            pools.put(host, new PoolUsage(total, total - used, replicas, usedOn(host, writers)));
+        }
+        return pools;
     }
 
     String anyHost() {

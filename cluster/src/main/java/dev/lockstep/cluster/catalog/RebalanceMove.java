@@ -1,0 +1,48 @@
+package dev.lockstep.cluster.catalog;
+
+import java.util.Objects;
+import java.util.Optional;
+
+/// The move that rebalancing has begun. It only labels the move, which the volume's record describes by itself.
+///
+/// @param volume the volume's name
+/// @param id the volume's ID
+/// @param reason a clause for the status, such as `the pool of alpha is 85 % full`
+///
+/// @hidden
+public record RebalanceMove(String volume, String id, String from, String to, String reason) {
+    /// The key, relative to the catalog.
+    public static final String KEY = "rebalance-move";
+
+    /// The cause of the notices in the status.
+    public static final String CAUSE = "rebalancing";
+
+    public RebalanceMove {
+        Objects.requireNonNull(volume);
+        Objects.requireNonNull(id);
+        Objects.requireNonNull(from);
+        Objects.requireNonNull(to);
+        Objects.requireNonNull(reason);
+    }
+
+    /// Returns the move that is under way; empty if it is complete, or a command or a rebuild has overruled it.
+    public static Optional<RebalanceMove> of(Catalog catalog) {
+        return catalog.record(KEY, RebalanceMove.class).filter(move -> {
+            VolumeRecord moving = catalog.volumes().get(move.volume);
+            return moving != null
+                    && moving.id().equals(move.id)
+                    && moving.hosts().contains(move.to)
+                    && moving.surplus().contains(move.from);
+        });
+    }
+
+    /// Whether rebalancing is moving a replica of a volume.
+    public static boolean concerns(Catalog catalog, VolumeRecord volume) {
+        return of(catalog).filter(move -> move.id.equals(volume.id())).isPresent();
+    }
+
+    /// Describes the move in one sentence.
+    public String describe() {
+        return "a replica of %s moves from %s to %s, because %s".formatted(volume, from, to, reason);
+    }
+}
