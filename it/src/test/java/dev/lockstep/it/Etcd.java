@@ -132,7 +132,7 @@ final class Etcd implements AutoCloseable {
 
     /// Stores the keys that `etcdctl get -w json` has listed, except those that belong to a lease.
     void putAll(JsonNode keys) throws IOException, InterruptedException {
-        try (var client = new dev.lockstep.colo.arbiter.Etcd(arbiterOptions())) {
+        try (var client = dev.lockstep.colo.arbiter.Etcd.open(arbiterOptions(), Duration.ofSeconds(10))) {
             for (JsonNode entry : keys) {
                 if (!entry.has("lease")) {
                     JsonNode _ = client.call(

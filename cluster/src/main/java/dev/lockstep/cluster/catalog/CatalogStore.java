@@ -86,7 +86,7 @@ public final class CatalogStore implements AutoCloseable {
     /// Starts to follow etcd, without waiting for it.
     public CatalogStore(ArbiterOptions options, String host) throws IOException {
         this.host = host;
-        etcd = new Etcd(options, REQUEST_TIMEOUT);
+        etcd = Etcd.open(options, REQUEST_TIMEOUT);
         view = new ClusterView(Catalog.EMPTY, Map.of(), Map.of(), Map.of(), CONNECTING);
         mirror = new EtcdMirror(etcd, ROOT, new Follower());
     }

@@ -77,8 +77,7 @@ final class EtcdMembers {
                     .view()
                     .catalog()
                     .get(KEY)
-                    .ifPresent(url -> Etcd.updateMembers(
-                            host.config().etcd(),
+                    .ifPresent(url -> etcd.updateMembers(
                             ArbiterOptions.parse(url, null, null, null).members()));
         } catch (IllegalArgumentException _) {
             // The known addresses stay in use.

@@ -20,6 +20,7 @@ public final class ArbiterClient implements AutoCloseable {
     /// @throws IOException if the certificates cannot be read or used
     public ArbiterClient(ArbiterOptions options) throws IOException {
         shared = SharedEtcd.acquire(options);
+        shared.nodes.incrementAndGet();
     }
 
     /// Checks that etcd is reachable.
@@ -98,6 +99,7 @@ public final class ArbiterClient implements AutoCloseable {
     @Override
     public void close() {
         if (!closed.getAndSet(true)) {
+            shared.nodes.decrementAndGet();
             shared.release();
         }
     }

@@ -3,6 +3,7 @@ package dev.lockstep.colo.arbiter;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
@@ -25,19 +26,25 @@ final class SharedEtcd implements EtcdMirror.Listener {
     /// How long the records apply after the watch has failed.
     private static final long STALE_NANOS_MAX = TimeUnit.SECONDS.toNanos(10);
 
-    /// Guards: CLIENTS, and changes of `users` and `mirror` of each.
+    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(1);
+
+    /// Guards: CLIENTS, and `users` and `mirror` of each.
     private static final ReentrantLock LOCK = new ReentrantLock();
 
     private static final Map<ArbiterOptions, SharedEtcd> CLIENTS = new HashMap<>();
 
+    final EtcdSession session;
     final Etcd etcd;
     final TransactionBatcher transactions;
+
+    /// How many of the users are nodes.
+    final AtomicInteger nodes = new AtomicInteger();
 
     /// See [ArbiterClient#storeId].
     volatile String storeId = "";
 
     private final ArbiterOptions options;
-    private final AtomicInteger users = new AtomicInteger();
+    private int users;
     private @Nullable EtcdMirror mirror;
 
     /// The valid records, by their keys.
@@ -58,7 +65,8 @@ final class SharedEtcd implements EtcdMirror.Listener {
 
     private SharedEtcd(ArbiterOptions options) throws IOException {
         this.options = options;
-        etcd = new Etcd(options);
+        session = new EtcdSession(options);
+        etcd = new Etcd(session, REQUEST_TIMEOUT, session::close);
         transactions = new TransactionBatcher(etcd);
     }
 
@@ -71,7 +79,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
                 shared = new SharedEtcd(options);
                 CLIENTS.put(options, shared);
             }
-            shared.users.incrementAndGet();
+            shared.users++;
             return shared;
         } finally {
             LOCK.unlock();
@@ -81,7 +89,8 @@ final class SharedEtcd implements EtcdMirror.Listener {
     void release() {
         LOCK.lock();
         try {
-            if (users.decrementAndGet() == 0) {
+            users--;
+            if (users == 0) {
                 CLIENTS.remove(options);
                 if (mirror != null) {
                     mirror.close();
@@ -105,7 +114,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
 
     /// Whether more than one node uses the client.
     boolean isShared() {
-        return users.get() > 1;
+        return nodes.get() > 1;
     }
 
     /// Runs a check on behalf of all nodes, unless one has begun in the last 2 s.

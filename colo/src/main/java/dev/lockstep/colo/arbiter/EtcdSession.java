@@ -1,0 +1,227 @@
+package dev.lockstep.colo.arbiter;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.text.TextFile;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.tls.ReloadedFiles;
+import dev.lockstep.nbd.tls.TlsCredentials;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.InetAddress;
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.net.http.HttpResponse.BodyHandlers;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The connections to an etcd, the login, and the members' addresses. Several [Etcd] clients may share them.
+/// Thread-safe.
+final class EtcdSession implements AutoCloseable {
+    static final int RESPONSE_BYTES_MAX = 16 << 20;
+    private static final int ERROR_CHARS_MAX = 200;
+    private static final int OK = 200;
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
+
+    private final ArbiterOptions options;
+    private final EtcdLogin login = new EtcdLogin();
+
+    /// Replaced only when the certificates change. A replaced client completes its requests, and ends when it is
+    /// garbage.
+    private final ReloadedFiles<HttpClient> http;
+
+    private volatile @Nullable HttpClient newest;
+    private volatile boolean closed;
+
+    /// The addresses that replace the configured ones; empty if there are none.
+    private volatile List<Address> updated = List.of();
+
+    /// The member that responded last.
+    private volatile Address preferred;
+
+    /// @throws IOException if the certificates cannot be read, or cannot be valid for a member's name
+    EtcdSession(ArbiterOptions options) throws IOException {
+        this.options = options;
+        preferred = options.members().getFirst();
+        Path certificates = options.certificates();
+        for (Address member : options.members()) {
+            if (certificates != null && !isUriAuthority(member)) {
+                throw new IOException(("cannot verify the TLS certificate of etcd member %s: a host name may contain"
+                                + " only letters, digits, '-' and '.'. Give its IP address or another name in --arbiter")
+                        .formatted(member));
+            }
+        }
+        http = new ReloadedFiles<>(
+                certificates == null
+                        ? List.of()
+                        : Stream.of("ca-cert.pem", "ca-crl.pem", "client-cert.pem", "client-key.pem")
+                                .map(certificates::resolve)
+                                .toList(),
+                this::newHttpClient);
+        HttpClient _ = http.current();
+    }
+
+    private HttpClient newHttpClient() throws IOException {
+        HttpClient.Builder builder = HttpClient.newBuilder()
+                .version(HttpClient.Version.HTTP_1_1)
+                .connectTimeout(CONNECT_TIMEOUT)
+                .executor(Thread::startVirtualThread);
+        Path certificates = options.certificates();
+        HttpClient client = certificates == null
+                ? builder.build()
+                : builder.sslContext(TlsCredentials.context(certificates)).build();
+        newest = client;
+        return client;
+    }
+
+    private HttpClient client() throws IOException {
+        if (closed) {
+            throw new IOException("the client is closed");
+        }
+        return http.current();
+    }
+
+    void updateMembers(List<Address> members) {
+        updated = List.copyOf(members);
+    }
+
+    /// Returns the present addresses of the members.
+    List<Address> members() {
+        List<Address> known = updated;
+        return known.isEmpty() ? options.members() : known;
+    }
+
+    /// Returns every address at which a member may be, in the order in which to try them.
+    Set<Address> candidates() {
+        Set<Address> members = new LinkedHashSet<>(List.of(preferred));
+        members.addAll(updated);
+        members.addAll(options.members());
+        return members;
+    }
+
+    void prefer(Address member) {
+        preferred = member;
+    }
+
+    /// Calls the method at `/v3/METHOD`. If the token is rejected, it obtains another and repeats the call.
+    ///
+    /// @param timeout the limit for one request, from connecting to the last byte of the response
+    HttpResponse<String> call(Address member, String method, ObjectNode request, Duration timeout)
+            throws IOException, InterruptedException {
+        String token = login.token();
+        HttpResponse<String> response = send(post(member, method, request, token), timeout);
+        Path password = options.password();
+        if (password == null || !EtcdLogin.isNeeded(response, token)) {
+            return response;
+        }
+        String renewed = login.renew(token, member, () -> logIn(member, password));
+        return send(post(member, method, request, renewed), timeout);
+    }
+
+    private String logIn(Address member, Path password) throws IOException, InterruptedException {
+        ObjectNode user = Json.object()
+                .put("name", options.user())
+                .put("password", TextFile.strip(TextFile.read(password).text()));
+        return json(send(post(member, "auth/authenticate", user, ""), EtcdLogin.TIMEOUT))
+                .path("token")
+                .asText();
+    }
+
+    /// Reads a path that needs no login, such as `metrics`.
+    HttpResponse<String> get(Address member, String path, Duration timeout) throws IOException, InterruptedException {
+        return send(HttpRequest.newBuilder(uri(member, path)), timeout);
+    }
+
+    /// Opens a watch on the member that responded last.
+    InputStream watch(ObjectNode request) throws IOException, InterruptedException {
+        HttpRequest watch = post(preferred, "watch", request, login.token())
+                // A member that has lost its leader then ends the stream.
+                .header("Grpc-Metadata-Hasleader", "true")
+                .build();
+        return client().send(watch, BodyHandlers.ofInputStream()).body();
+    }
+
+    private HttpRequest.Builder post(Address member, String method, ObjectNode request, String token)
+            throws IOException {
+        HttpRequest.Builder builder = HttpRequest.newBuilder(uri(member, "v3/" + method))
+                .POST(HttpRequest.BodyPublishers.ofString(Json.text(request)));
+        return token.isEmpty() ? builder : builder.header("Authorization", token);
+    }
+
+    private HttpResponse<String> send(HttpRequest.Builder request, Duration timeout)
+            throws IOException, InterruptedException {
+        // HttpRequest's own time-out ends with the headers and does not cover the body.
+        Future<HttpResponse<String>> response =
+                client().sendAsync(request.build(), BodyHandlers.limiting(BodyHandlers.ofString(), RESPONSE_BYTES_MAX));
+        try {
+            return response.get(timeout.toNanos(), TimeUnit.NANOSECONDS);
+        } catch (ExecutionException e) {
+            throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
+        } catch (TimeoutException e) {
+            throw new IOException("no response within %d s".formatted(timeout.toSeconds()), e);
+        } finally {
+            response.cancel(true);
+        }
+    }
+
+    /// [URI] rejects some names that resolve, such as `etcd_1`. Those are resolved here, for each request.
+    private URI uri(Address member, String path) throws IOException {
+        Address target = member;
+        if (member instanceof Address.Tcp(String host, int port) && !isUriAuthority(member)) {
+            target = new Address.Tcp(InetAddress.getByName(host).getHostAddress(), port);
+        }
+        return URI.create("%s://%s/%s".formatted(options.certificates() == null ? "http" : "https", target, path));
+    }
+
+    private static boolean isUriAuthority(Address member) {
+        try {
+            return new URI("http://" + member).getHost() != null;
+        } catch (URISyntaxException _) {
+            return false;
+        }
+    }
+
+    /// Parses the body of a successful response.
+    static JsonNode json(HttpResponse<String> response) throws IOException {
+        return Json.parse(text(response));
+    }
+
+    /// Returns the body of a successful response.
+    ///
+    /// @throws IOException with etcd's message, if the request has failed
+    static String text(HttpResponse<String> response) throws IOException {
+        if (response.statusCode() == OK) {
+            return response.body();
+        }
+        String text = response.body().strip();
+        String message = text.startsWith("{")
+                ? Json.parse(text).path("message").asText()
+                : text.lines().findFirst().orElse("");
+        throw new IOException(
+                message.isEmpty()
+                        ? "HTTP status " + response.statusCode()
+                        : message.substring(0, Math.min(message.length(), ERROR_CHARS_MAX)));
+    }
+
+    @Override
+    public void close() {
+        closed = true;
+        HttpClient client = newest;
+        if (client != null) {
+            client.shutdownNow();
+        }
+    }
+}
