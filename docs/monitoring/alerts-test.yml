@@ -134,3 +134,17 @@ tests:
           - {labels: '{alertname="LockstepVolumeUnavailable"}', value: 1}
           - {labels: '{alertname="LockstepPoolFilling"}', value: 1}
           - {labels: '{alertname="LockstepGuestFailed"}', value: 1}
+
+  - name: etcd has lost a member, and its database is nearly full
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_cluster_etcd_members{instance="a"}', values: 3x20}
+      - {series: 'lockstep_cluster_etcd_members_online{instance="a"}', values: 2x20}
+      - {series: 'lockstep_cluster_etcd_size_bytes{instance="a"}', values: 90x20}
+      - {series: 'lockstep_cluster_etcd_quota_bytes{instance="a"}', values: 100x20}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepEtcdDegraded"}', value: 1}
+          - {labels: '{alertname="LockstepEtcdFilling"}', value: 1}

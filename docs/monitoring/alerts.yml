@@ -112,6 +112,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot use etcd, so nothing fails over or is rebuilt there. Run `lockstep cluster status`.'
 
+      - alert: LockstepEtcdDegraded
+        expr: max by (cluster_id) (lockstep_cluster_etcd_members_online) < max by (cluster_id) (lockstep_cluster_etcd_members)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A member of etcd does not respond. `lockstep cluster status` names it.'
+
+      - alert: LockstepEtcdFilling
+        expr: max by (cluster_id) (lockstep_cluster_etcd_size_bytes / (lockstep_cluster_etcd_quota_bytes > 0)) > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The database of etcd has reached 80 % of its quota. `lockstep cluster status` shows the remedy.'
+
       - alert: LockstepClusterHostOffline
         expr: max by (cluster_id, host) (lockstep_cluster_host_online) == 0 and on (cluster_id, host) lockstep_cluster_host_mode{mode="active"}
         for: 5m

@@ -3,9 +3,12 @@ package dev.lockstep.cluster;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
+import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
+import java.util.TreeMap;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -62,11 +65,13 @@ public record ClusterStatus(
     /// Returns the status with schedules, whose notes need attention.
     public ClusterStatus withSchedules(List<ScheduleStatus> all) {
         List<String> notes = all.stream().flatMap(it -> it.notes().stream()).toList();
-        return with(
-                all,
-                etcd,
-                notes,
-                notes.stream().map(it -> Problem.warning("schedule", it)).toList());
+        Map<String, List<String>> byKind = new TreeMap<>();
+        all.forEach(it -> it.notes()
+                .forEach(note -> byKind.computeIfAbsent(it.schedule().kind(), _ -> new ArrayList<>())
+                        .add(note)));
+        List<Problem> further = new ArrayList<>();
+        byKind.forEach((kind, texts) -> further.add(Problem.warning(kind + "-schedule", Problem.abbreviate(texts))));
+        return with(all, etcd, notes, further);
     }
 
     private ClusterStatus with(
@@ -89,6 +94,11 @@ public record ClusterStatus(
                 health);
     }
 
+    /// Returns the I/O rates of all volumes together.
+    public IoRates io() {
+        return volumes.stream().flatMap(it -> Stream.ofNullable(it.io())).reduce(IoRates.IDLE, IoRates::plus);
+    }
+
     /// The status of a host that has not been removed.
     ///
     /// @param online whether its service responds
@@ -100,6 +110,7 @@ public record ClusterStatus(
     /// @param leased whether it holds its lease in etcd, without which it receives no replicas
     /// @param version the version of Lockstep that it runs, or ran last; null if that release does not publish it
     /// @param format the newest catalog format that this version supports
+    /// @param poolBytes the size of the pool's file system; 0 if unknown
     public record HostStatus(
             String name,
             String zone,
@@ -113,5 +124,6 @@ public record ClusterStatus(
             int primaries,
             boolean leased,
             @Nullable String version,
-            int format) {}
+            int format,
+            long poolBytes) {}
 }

@@ -15,6 +15,8 @@ import org.jspecify.annotations.Nullable;
 /// @param export its NBD URI on the host that reports
 /// @param settled whether it is healthy, and has the requested size and exactly the requested members
 /// @param notes what is wrong or in progress, one message each
+/// @param io the mean of the last 10 s, over the clients on all hosts that respond; null if one of those runs an
+///     earlier release
 ///
 /// @hidden
 public record VolumeStatus(
@@ -32,7 +34,8 @@ public record VolumeStatus(
         List<Replica> members,
         Scrub scrub,
         Limits limits,
-        List<String> notes) {
+        List<String> notes,
+        @Nullable IoRates io) {
     /// The state of a volume in one word.
     public enum Health {
         /// It is being created or imported.

@@ -16,6 +16,24 @@ final class ClusterMetrics {
         families.gauge("lockstep_cluster_available", cluster, status.hasNonNull("fault") ? 0 : 1);
         families.gauge(
                 "lockstep_cluster_attention", cluster, status.path("attention").size());
+        for (String severity : List.of("critical", "warning", "notice")) {
+            long count = status.path("problems")
+                    .valueStream()
+                    .filter(it -> it.path("severity").asText().equals(severity))
+                    .count();
+            families.gauge("lockstep_cluster_problems", cluster.add("severity", severity), (double) count);
+        }
+        if (status.hasNonNull("etcd")) {
+            etcd(families, cluster, status.path("etcd"));
+        }
+        for (JsonNode guest : status.path("guests")) {
+            for (JsonNode volume : guest.path("volumes")) {
+                families.gauge(
+                        "lockstep_cluster_guest_volume",
+                        cluster.add("guest", guest.path("name").asText()).add("volume", volume.asText()),
+                        1);
+            }
+        }
         for (String kind : List.of("host", "volume", "guest")) {
             for (JsonNode item : status.path(kind + "s")) {
                 Labels labels = cluster.add(kind, item.path("name").asText());
@@ -38,6 +56,18 @@ final class ClusterMetrics {
                         runs);
             }
         }
+    }
+
+    private static void etcd(Families families, Labels cluster, JsonNode etcd) {
+        families.gauges("lockstep_cluster_etcd", cluster, etcd);
+        JsonNode members = etcd.path("members");
+        long online = members.valueStream()
+                .filter(it -> it.path("online").asBoolean())
+                .count();
+        families.gauge("lockstep_cluster_etcd_members", cluster, members.size());
+        families.gauge("lockstep_cluster_etcd_members_online", cluster, (double) online);
+        families.gauge(
+                "lockstep_cluster_etcd_alarms", cluster, etcd.path("alarms").size());
     }
 
     /// Returns one message for each failed replica on the host that reports.

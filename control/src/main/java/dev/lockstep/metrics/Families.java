@@ -13,6 +13,7 @@ import io.prometheus.metrics.model.snapshots.MetricSnapshots;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.UncheckedIOException;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.Locale;
 import java.util.Map;
@@ -38,6 +39,7 @@ final class Families {
     private final Map<String, GaugeSnapshot.Builder> gauges = new TreeMap<>();
     private final Map<String, HistogramSnapshot.Builder> histograms = new TreeMap<>();
     private final Set<Series> seen = new HashSet<>();
+    private final Map<String, String> snakeCased = new HashMap<>();
 
     private record Series(String name, Labels labels) {}
 
@@ -69,7 +71,7 @@ final class Families {
     /// gauge with the value 1.
     void gauges(String prefix, Labels labels, JsonNode object) {
         object.properties().forEach(member -> {
-            String key = snakeCase(member.getKey());
+            String key = snakeCased.computeIfAbsent(member.getKey(), Families::snakeCase);
             String name = prefix + "_" + key;
             JsonNode value = member.getValue();
             if (value.isObject()) {

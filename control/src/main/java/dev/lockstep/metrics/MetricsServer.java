@@ -125,8 +125,7 @@ public final class MetricsServer implements Closeable {
     }
 
     private Response page(HttpExchange request) throws IOException, InterruptedException {
-        StatusPage.Content file =
-                new StatusPage(server).get(request.getRequestURI().getPath());
+        StatusPage.Content file = new StatusPage(server).get(request.getRequestURI());
         return file == null
                 ? Response.text(HttpURLConnection.HTTP_NOT_FOUND, "not found")
                 : Response.ok(file.type() + "; charset=utf-8", file.text());

@@ -72,8 +72,10 @@ record MonitorMetrics(ServerState server) {
         for (JsonNode machine : server.list("hub-status")) {
             families.gauges("lockstep_hub", labels("machine", machine, "name"), machine);
         }
-        server.list(ClusterMetrics.QUERY).forEach(cluster -> ClusterMetrics.addTo(families, cluster));
-        families.gauge("lockstep_healthy", Labels.EMPTY, server.failures().isEmpty() ? 1 : 0);
+        List<JsonNode> clusters = server.list(ClusterMetrics.QUERY);
+        clusters.forEach(cluster -> ClusterMetrics.addTo(families, cluster));
+        families.gauge(
+                "lockstep_healthy", Labels.EMPTY, server.failures(clusters).isEmpty() ? 1 : 0);
         return families.all();
     }
 

@@ -52,6 +52,13 @@ record ServerState(Queries monitor) {
 
     /// Returns one message per failure; nothing if the server is healthy.
     List<String> failures() throws IOException, InterruptedException {
+        return failures(list(ClusterMetrics.QUERY));
+    }
+
+    /// Returns one message per failure, for a caller that has queried the cluster's status, which asks every host.
+    ///
+    /// @param clusters empty unless the server is a host of a cluster
+    List<String> failures(List<JsonNode> clusters) throws IOException, InterruptedException {
         List<String> failures = new ArrayList<>();
         List<JsonNode> pairs = list("colo-status");
         for (JsonNode status : list("query-status")) {
@@ -81,7 +88,7 @@ record ServerState(Queries monitor) {
                 }
             }
         }
-        list(ClusterMetrics.QUERY).forEach(cluster -> failures.addAll(ClusterMetrics.failures(cluster)));
+        clusters.forEach(cluster -> failures.addAll(ClusterMetrics.failures(cluster)));
         for (JsonNode machine : list("hub-status")) {
             if (HUB_STORAGE_FAILURES.contains(machine.path("state").asText())) {
                 failures.add(message(machine, "name"));

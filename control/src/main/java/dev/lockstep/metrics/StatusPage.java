@@ -6,6 +6,8 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.io.InputStream;
+import java.net.URI;
+import java.net.URLDecoder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -15,6 +17,7 @@ import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// The files of the status page: static resources in `page/`, and the JSON that they poll.
@@ -32,10 +35,13 @@ record StatusPage(ServerState server) {
     /// @param type the media type, without a character set
     record Content(String type, String text) {}
 
-    /// Returns the file at the path of a URL, or null if there is none.
+    /// Returns the file at a URL, or null if there is none.
     @Nullable
-    Content get(String path) throws IOException, InterruptedException {
+    Content get(URI url) throws IOException, InterruptedException {
+        String path = url.getPath();
         return switch (path) {
+            case "/history.json" -> new Content("application/json", Json.text(history(url)));
+            case "/details.json" -> new Content("application/json", Json.text(details(url)));
             case "/" -> resource("/index.html");
             case "/status.json" -> new Content("application/json", Json.text(status()));
             case "/drivers.json" -> new Content("application/json", Json.text(drivers()));
@@ -56,9 +62,11 @@ record StatusPage(ServerState server) {
 
     private ObjectNode status() throws IOException, InterruptedException {
         ObjectNode status = Json.object();
-        server.failures().forEach(status.putArray("failures")::add);
+        List<JsonNode> clusters = server.list(ClusterMetrics.QUERY);
+        server.failures(clusters).forEach(status.putArray("failures")::add);
         ArrayNode exports = status.putArray("exports");
-        for (JsonNode export : server.exports()) {
+        // The status of a cluster has the rates of all hosts.
+        for (JsonNode export : clusters.isEmpty() ? server.exports() : List.<JsonNode>of()) {
             exports.add(((ObjectNode) export).retain("device", "stats"));
         }
         // Rates are computed from the monotonic clock.
@@ -74,7 +82,7 @@ record StatusPage(ServerState server) {
         for (JsonNode pair : server.list("colo-status")) {
             status.put("hostName", Files.readString(HOST_NAME).strip()).set("pair", pair);
         }
-        server.list(ClusterMetrics.QUERY).forEach(cluster -> status.set("cluster", cluster));
+        clusters.forEach(cluster -> status.set("cluster", cluster));
         server.list("query-agent").forEach(agent -> status.set("agent", agent));
         if (server.has("hub-status")) {
             status.putArray("timelines")
@@ -82,6 +90,48 @@ record StatusPage(ServerState server) {
             status.putArray("machines").addAll(server.list("hub-status"));
         }
         return status;
+    }
+
+    /// Returns the I/O history of a cluster for the parameter `span`, and for each `volume` together or else for all.
+    private JsonNode history(URI url) throws IOException, InterruptedException {
+        ObjectNode arguments = Json.object();
+        parameters(url, "volume").forEach(arguments.putArray("volumes")::add);
+        for (String span : parameters(url, "span")) {
+            if (!span.matches("[0-9]{1,9}")) {
+                throw new IOException("the span must be a number of seconds");
+            }
+            arguments.put("span", Long.parseLong(span));
+        }
+        return server.monitor().execute("query-io-history", arguments);
+    }
+
+    /// Returns the used space of each `volume`, and the snapshots of the `guest` or else of the volumes.
+    private JsonNode details(URI url) throws IOException, InterruptedException {
+        ObjectNode details = Json.object();
+        ObjectNode usage = details.putObject("usage");
+        List<String> volumes = parameters(url, "volume");
+        for (String volume : volumes) {
+            usage.set(
+                    volume,
+                    server.monitor().execute("query-volume-usage", Json.object().put("name", volume)));
+        }
+        List<String> guests = parameters(url, "guest");
+        ArrayNode snapshots = details.putArray("snapshots");
+        for (String name : guests.isEmpty() ? volumes : guests) {
+            snapshots.addAll(
+                    server.list("snapshot-list", Json.object().put("name", name).put("guest", !guests.isEmpty())));
+        }
+        return details;
+    }
+
+    /// Returns the different values of a parameter in a URL's query.
+    private static List<String> parameters(URI url, String name) {
+        return Stream.ofNullable(url.getRawQuery())
+                .flatMap(query -> Stream.of(query.split("&", -1)))
+                .filter(parameter -> parameter.startsWith(name + "="))
+                .map(parameter -> URLDecoder.decode(parameter.substring(name.length() + 1), StandardCharsets.UTF_8))
+                .distinct()
+                .toList();
     }
 
     /// Returns the driver of each node. File names and options are left out: they may contain

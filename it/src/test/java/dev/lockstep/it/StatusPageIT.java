@@ -28,21 +28,9 @@ class StatusPageIT {
     @TempDir
     private Path directory;
 
-    /// Returns the command that prints the document after a few updates. It can resolve no host name.
+    /// Returns the command that prints the document after a few updates.
     static String[] chromium(String url, Path profile) {
-        return new String[] {
-            "chromium",
-            "--headless",
-            "--no-sandbox",
-            "--disable-gpu",
-            "--no-proxy-server",
-            "--disable-background-networking",
-            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-            "--user-data-dir=" + profile,
-            "--virtual-time-budget=3500",
-            "--dump-dom",
-            url
-        };
+        return Browser.command(profile, "--virtual-time-budget=3500", "--dump-dom", url);
     }
 
     static void assertShows(String page, String... texts) {
@@ -71,7 +59,9 @@ class StatusPageIT {
             monitor.register("query-agent", List.of(), (_, _) -> agent);
 
             ObjectNode cluster = (ObjectNode) Json.parse("""
-                    {"host": "%1$s", "attention": ["%1$s"], "guests": [{"name": "%1$s", "state": "running", "host": "%1$s"}],
+                    {"host": "%1$s", "guests": [{"name": "%1$s", "state": "running", "host": "%1$s", "volumes": []}],
+                     "problems": [{"severity": "warning", "cause": "%1$s", "message": "%1$s", "effects": [
+                       {"kind": "%1$s", "summary": "%1$s!", "details": ["`%1$s`"], "volumes": ["%1$s"], "guests": []}]}],
                      "hosts": [{"name": "%1$s", "zone": "%1$s", "online": false, "mode": "drained", "provisionedBytes": 0}],
                      "volumes": [{"name": "%1$s", "health": "rebuilding", "sizeBytes": 1024, "inSync": 2, "replicas": 3,
                        "scrub": {"ageSeconds": 5, "repairedBytes": 4096, "differingBytes": 8192},
@@ -93,9 +83,8 @@ class StatusPageIT {
                     ">nightly</b>",
                     "progressbar",
                     ">drained<",
-                    ">2 of 3<",
                     ">25 %, 256 B of 1 KiB<",
-                    ">Guests<",
+                    ">Guests <",
                     ">repaired 4 KiB<",
                     ">differs in 8 KiB<",
                     "JOB_STATUS_CHANGE",

@@ -4,6 +4,8 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.Problem;
 import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -11,11 +13,13 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Function;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// Formats the status of a cluster for a terminal.
 ///
@@ -23,35 +27,110 @@ import java.util.stream.Collectors;
 public final class StatusText {
     private static final int PERCENT = 100;
     private static final String NONE = "-";
+    private static final int ROWS_MAX = 20;
 
     private StatusText() {}
 
-    /// Returns the hosts, the volumes that are not healthy, and what needs attention.
+    /// Returns the totals, the hosts, the guests, and the volumes that are not settled. The problems come last, where
+    /// a terminal keeps them in view.
     static String of(ClusterStatus cluster) {
-        List<VolumeStatus> unsettled =
-                cluster.volumes().stream().filter(volume -> !volume.settled()).toList();
+        List<VolumeStatus> unsettled = cluster.volumes().stream()
+                .filter(volume -> !volume.settled())
+                .sorted(Comparator.comparing(VolumeStatus::health).reversed())
+                .toList();
+        List<GuestStatus> guests = cluster.guests().stream()
+                .sorted(Comparator.comparing(guest -> guest.notes().isEmpty()))
+                .toList();
+        return Stream.of(
+                        totals(cluster),
+                        hosts(cluster.hosts()),
+                        first(guests, StatusText::guests, "guest"),
+                        first(unsettled, StatusText::volumes, "volume"),
+                        problems(cluster))
+                .filter(part -> !part.isEmpty())
+                .collect(Collectors.joining("\n\n"));
+    }
+
+    /// Returns a table of the first items, and counts the rest.
+    private static <T> String first(List<T> items, Function<List<T>, String> table, String noun) {
+        return items.size() <= ROWS_MAX
+                ? table.apply(items)
+                : "%s\n(%d more; `lockstep %s list` lists all)"
+                        .formatted(table.apply(items.subList(0, ROWS_MAX)), items.size() - ROWS_MAX, noun);
+    }
+
+    /// Returns a few lines that sum up a cluster.
+    public static String totals(ClusterStatus cluster) {
         long healthy = cluster.volumes().stream()
                 .filter(volume -> volume.health() == VolumeStatus.Health.HEALTHY)
                 .count();
-        List<String> parts = new ArrayList<>();
         // A catalog that has been read lists at least the host that answers.
-        parts.add(
-                cluster.hosts().isEmpty()
-                        ? "The cluster's state is unknown until a majority of etcd is available."
-                        : "%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s%s"
-                                .formatted(
-                                        cluster.hosts().stream()
-                                                .filter(ClusterStatus.HostStatus::online)
-                                                .count(),
-                                        cluster.hosts().size(),
-                                        healthy,
-                                        cluster.volumes().size(),
-                                        cluster.replaceAfterSeconds(),
-                                        Optional.ofNullable(cluster.rebuildBytesPerSecond())
-                                                .map(it -> ", at up to %s/s".formatted(Sizes.human(it)))
-                                                .orElse("")));
-        parts.add(table(
-                cluster.hosts(),
+        if (cluster.hosts().isEmpty()) {
+            return "The cluster's state is unknown until a majority of etcd is available.";
+        }
+        List<String> lines = new ArrayList<>();
+        lines.add("%d of %d hosts online, %d of %d volumes healthy; a lost replica is rebuilt after %d s%s"
+                .formatted(
+                        cluster.hosts().stream()
+                                .filter(ClusterStatus.HostStatus::online)
+                                .count(),
+                        cluster.hosts().size(),
+                        healthy,
+                        cluster.volumes().size(),
+                        cluster.replaceAfterSeconds(),
+                        Optional.ofNullable(cluster.rebuildBytesPerSecond())
+                                .map(it -> ", at up to %s/s".formatted(Sizes.human(it)))
+                                .orElse("")));
+        if (!cluster.guests().isEmpty()) {
+            long running = cluster.guests().stream()
+                    .filter(it -> it.state().equals("running"))
+                    .count();
+            lines.add("%d of %d guests running"
+                    .formatted(running, cluster.guests().size()));
+        }
+        Optional.ofNullable(cluster.etcd()).ifPresent(it -> lines.add("etcd: " + it.summary()));
+        if (!cluster.io().equals(IoRates.IDLE)) {
+            lines.add("I/O: " + io(cluster.io()));
+        }
+        return String.join("\n", lines);
+    }
+
+    private static String io(IoRates io) {
+        String format = "%d IOPS, %s/s, %.3f ms";
+        return "read %s; write %s"
+                .formatted(
+                        format.formatted(
+                                Math.round(io.readIops()),
+                                Sizes.human((long) io.readBytesPerSecond()),
+                                io.readLatencyMs()),
+                        format.formatted(
+                                Math.round(io.writeIops()),
+                                Sizes.human((long) io.writeBytesPerSecond()),
+                                io.writeLatencyMs()));
+    }
+
+    private static String problems(ClusterStatus cluster) {
+        List<String> lines = new ArrayList<>();
+        lines.add(cluster.attention().isEmpty() ? "Nothing needs attention." : "Needs attention:");
+        for (Problem problem : cluster.problems()) {
+            lines.add("- %s: %s".formatted(problem.severity(), problem.message()));
+            for (Problem.Effect effect : problem.effects()) {
+                List<String> names = effect.volumes().isEmpty() ? effect.guests() : effect.volumes();
+                String listed = names.size() > 1 ? " (%s)".formatted(Problem.list(names)) : "";
+                if (effect.summary().equals(problem.message())) {
+                    lines.add(lines.removeLast() + listed);
+                } else {
+                    lines.add("  - " + effect.summary() + listed);
+                }
+                effect.details().forEach(detail -> lines.add("      " + detail));
+            }
+        }
+        return String.join("\n", lines);
+    }
+
+    private static String hosts(List<ClusterStatus.HostStatus> hosts) {
+        return table(
+                hosts,
                 host -> Json.object()
                         .put("HOST", host.name())
                         .put("STATE", state(host))
@@ -61,14 +140,7 @@ public final class StatusText {
                         .put("PROVISIONED", Sizes.human(host.provisionedBytes()))
                         .put("REPLICAS", host.replicas())
                         .put("PRIMARIES", host.primaries())
-                        .put("VERSION", version(host))));
-        parts.add(guests(cluster.guests()));
-        parts.add(volumes(unsettled));
-        parts.add(
-                cluster.attention().isEmpty()
-                        ? "Nothing needs attention."
-                        : cluster.attention().stream().collect(Collectors.joining("\n- ", "Needs attention:\n- ", "")));
-        return parts.stream().filter(part -> !part.isEmpty()).collect(Collectors.joining("\n\n"));
+                        .put("VERSION", version(host)));
     }
 
     /// A host that answers with an earlier release reports no formats.
@@ -121,6 +193,9 @@ public final class StatusText {
                 .map(StatusText::limits)
                 .filter(it -> !it.isEmpty())
                 .ifPresent(it -> lines.add("Limits: " + it));
+        Optional.ofNullable(volume.io())
+                .filter(it -> !it.equals(IoRates.IDLE))
+                .ifPresent(it -> lines.add("I/O: " + io(it)));
         volume.notes().forEach(note -> lines.add("Note: " + note));
         return String.join("\n", lines);
     }

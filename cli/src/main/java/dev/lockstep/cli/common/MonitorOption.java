@@ -64,8 +64,14 @@ public final class MonitorOption extends MonitorClientOptions {
     }
 
     @Override
-    protected @Nullable String volume() {
+    public @Nullable String volume() {
         return volume;
+    }
+
+    /// Connects to the monitor itself, without selecting `--volume`.
+    public QmpClient connectToHost() throws IOException, InterruptedException {
+        Address given = address();
+        return QmpClient.connect(given, CONNECT_TIMEOUT, tls(given), new QmpClient.Listener() {});
     }
 
     /// Returns the monitor of the host that is the primary of `--volume`, or [#address] without that option.
@@ -74,7 +80,7 @@ public final class MonitorOption extends MonitorClientOptions {
         if (volume == null) {
             return given;
         }
-        try (QmpClient host = QmpClient.connect(given, CONNECT_TIMEOUT, tls(given), new QmpClient.Listener() {})) {
+        try (QmpClient host = connectToHost()) {
             ClusterClient cluster = new ClusterClient(
                     (command, arguments) -> host.execute(command, arguments, CONNECT_TIMEOUT), host::close);
             String primary = cluster.volume(volume).primary();

@@ -4,23 +4,33 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cli.cluster.StatusText;
 import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.MonitorOption;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
+import dev.lockstep.qmp.VolumeSelector;
 import java.io.Console;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -31,14 +41,23 @@ import picocli.CommandLine.Option;
         description = {
             "Show a server's I/O rates, jobs and replication state, updated every second.",
             "",
-            "Rates and mean latencies cover the last second. Press Ctrl-C to exit."
+            "Rates and mean latencies cover the last second. Press Ctrl-C to exit.",
+            "",
+            "On a host of a cluster it shows the busiest volumes, with the clients on all hosts, as the mean of the last 10 s."
         },
-        footer = {"", "Examples:", "  lockstep top --monitor unix:qmp.sock", "  lockstep top --pair vm1"})
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep top --monitor unix:qmp.sock",
+            "  lockstep top --pair vm1",
+            "  lockstep top    # on a host of a cluster"
+        })
 public final class TopCommand implements Callable<Integer> {
     private static final Duration ANSWER_TIMEOUT = Duration.ofMinutes(1);
     private static final String HOME_AND_CLEAR = "\033[H\033[J";
     private static final double NANOS_PER_MILLI = 1e6;
     private static final int MILLIS_PER_SECOND = 1000;
+    private static final int VOLUMES_MAX = 20;
 
     @Mixin
     private MonitorOption monitor = new MonitorOption();
@@ -55,14 +74,20 @@ public final class TopCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         boolean isTerminal =
                 Optional.ofNullable(System.console()).map(Console::isTerminal).orElse(false);
-        try (QmpClient client = monitor.connect()) {
+        boolean isOfThisHost = !monitor.isGiven() && Files.exists(ClusterOption.defaultFile());
+        try (QmpClient client = isOfThisHost ? new ClusterOption().connect() : monitor.connect();
+                QmpClient host = monitor.volume() == null ? null : monitor.connectToHost()) {
             long last = System.nanoTime();
             JsonNode _ = exports(client, 1);
             for (int round = 0; round < count; round++) {
                 TimeUnit.SECONDS.sleep(1);
                 long now = System.nanoTime();
                 List<String> parts = new ArrayList<>();
-                parts.add(AnswerTable.of(exports(client, (now - last) / 1e9)));
+                ArrayNode clusters = query(host == null ? client : host, "cluster-status");
+                parts.add(
+                        clusters.isEmpty()
+                                ? AnswerTable.of(exports(client, (now - last) / 1e9))
+                                : cluster(RecordJson.read(clusters.get(0), ClusterStatus.class), monitor.volume()));
                 parts.add(AnswerTable.of(query(client, "query-jobs")));
                 for (JsonNode pair : query(client, "colo-status")) {
                     parts.add(pair(pair));
@@ -105,11 +130,41 @@ public final class TopCommand implements Callable<Integer> {
 
     private static void fill(ObjectNode row, String label, String prefix, JsonNode then, JsonNode now, double seconds) {
         long requests = increase(prefix + "_operations", then, now);
-        long bytes = (long) (increase(prefix + "_bytes", then, now) / seconds);
+        double bytes = increase(prefix + "_bytes", then, now) / seconds;
         double millis = increase(prefix + "_total_time_ns", then, now) / NANOS_PER_MILLI / Math.max(1, requests);
-        row.put(label + "s/s", Math.round(requests / seconds))
-                .put(label, Sizes.human(bytes) + "/s")
+        fill(row, label, requests / seconds, bytes, millis);
+    }
+
+    private static void fill(ObjectNode row, String label, double iops, double bytesPerSecond, double millis) {
+        row.put(label + "s/s", Math.round(iops))
+                .put(label, Sizes.human((long) bytesPerSecond) + "/s")
                 .put(label + " latency", "%.3f ms".formatted(millis));
+    }
+
+    /// Returns the totals of a cluster, and the rates of its busiest volumes.
+    ///
+    /// @param only the only volume to show; null for all
+    static String cluster(ClusterStatus cluster, @Nullable String only) {
+        ArrayNode rows = Json.array();
+        cluster.volumes().stream()
+                .filter(volume -> only == null
+                        || volume.name().equals(VolumeSelector.parse(only).name()))
+                .sorted(Comparator.comparingDouble(
+                        volume -> volume.io() == null ? 0 : -volume.io().iops()))
+                .limit(VOLUMES_MAX)
+                .forEach(volume -> {
+                    ObjectNode row = rows.addObject()
+                            .put("volume", volume.name())
+                            .put("guest", Objects.requireNonNullElse(volume.guest(), "-"))
+                            .put("health", volume.health().toString());
+                    IoRates io = volume.io();
+                    if (io != null) {
+                        fill(row, "read", io.readIops(), io.readBytesPerSecond(), io.readLatencyMs());
+                        fill(row, "write", io.writeIops(), io.writeBytesPerSecond(), io.writeLatencyMs());
+                    }
+                });
+        String table = AnswerTable.table(rows);
+        return only == null ? (StatusText.totals(cluster) + "\n\n" + table).strip() : table;
     }
 
     private static long increase(String member, JsonNode then, JsonNode now) {

@@ -8,6 +8,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.IoHistory;
 import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -127,6 +128,11 @@ final class QmpReplies {
         replies.put(
                 "cluster-recover",
                 ReplyTable.describe(sample(ClusterClient.Recovery.class), List.of(ClusterClient.Recovery.class)));
+        replies.put("query-io-history", ReplyTable.describe(sample(IoHistory.class), List.of(IoHistory.class)));
+        replies.put("query-volume-usage", "Reply: an object with the bytes (int) for each host that responds.\n");
+        replies.put(
+                "query-blockstats",
+                "Reply: a list of `device` (str), the volume's name, and `stats` (object), as in QEMU.\n");
         replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
         replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
         replies.put("guest-create", "Reply: as for [`guest-migrate`](#guest-migrate).\n");

@@ -41,6 +41,7 @@ public final class ClusterService implements AutoCloseable {
     private final Planning planning;
     private final Rebalancer rebalancer;
     private final LocalClones clones;
+    private final IoSampler sampler;
     private final VolumeWorkers workers;
     private final VolumeCreation creation;
     private final Scrubber scrubber;
@@ -59,8 +60,9 @@ public final class ClusterService implements AutoCloseable {
         planning = new Planning(host);
         rebalancer = new Rebalancer(host, nodes, peers);
         clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
+        sampler = new IoSampler(() -> ActivityCommands.counters(nodes), System::nanoTime);
         workers = new VolumeWorkers(
-                host, nodes, name -> new VolumeWorker(name, host, nodes, peers, clones, planning::lost));
+                host, nodes, sampler, name -> new VolumeWorker(name, host, nodes, peers, clones, planning::lost));
         creation = new VolumeCreation(host, nodes, peers);
         scrubber = new Scrubber(host, nodes);
         stopGate = new StopGate(host, nodes, peers);
@@ -122,6 +124,7 @@ public final class ClusterService implements AutoCloseable {
         register(backups.commands());
         register(List.of(snapshotPeers.command()));
         register(List.of(stopGate.command()));
+        register(new ActivityCommands(host, nodes, peers, sampler).commands());
         register(shutdown.commands());
         register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host), rebalancer.command()));
         register(new VolumeCommands(host, scrubber, peers, creation).commands());
@@ -133,6 +136,7 @@ public final class ClusterService implements AutoCloseable {
         }
         host.start(nodes, CATALOG_TIMEOUT);
         workers.start();
+        sampler.start();
         planning.start();
         rebalancer.start();
         creation.start();
@@ -197,6 +201,7 @@ public final class ClusterService implements AutoCloseable {
         rebalancer.close();
         creation.close();
         scrubber.close();
+        sampler.close();
         workers.stop();
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.cluster.IoRates;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -25,13 +26,15 @@ import org.jspecify.annotations.Nullable;
 /// @param volumes the volumes that have a replica or clients on the host, by ID
 /// @param orphans the locations of replicas that the catalog does not assign to the host
 /// @param snapshots the snapshots on the host, by the ID of their volume
+/// @param io the rates of the host's clients, by the ID of each volume that is not idle; null from an earlier release
 record HostReport(
         long totalBytes,
         long freeBytes,
         @Nullable String poolFault,
         Map<String, VolumeReport> volumes,
         List<String> orphans,
-        Map<String, Holdings> snapshots) {
+        Map<String, Holdings> snapshots,
+        @Nullable Map<String, IoRates> io) {
     HostReport {
         // An earlier release reports none.
         snapshots = Objects.requireNonNullElse(snapshots, Map.of());
@@ -43,11 +46,15 @@ record HostReport(
             @Nullable String poolFault,
             Map<String, VolumeReport> volumes,
             List<String> orphans) {
-        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of());
+        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of(), null);
     }
 
     HostReport withSnapshots(Map<String, Holdings> held) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, held);
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, held, io);
+    }
+
+    HostReport withIo(Map<String, IoRates> rates) {
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, rates);
     }
 
     /// Returns the copies of snapshots on the hosts that have responded.

@@ -80,8 +80,9 @@ final class Rebalancer implements AutoCloseable {
             notices.add(new Problem(
                     Problem.Severity.NOTICE,
                     RebalanceMove.CAUSE,
+                    null,
                     message,
-                    List.of(new Problem.Effect(message, List.of(move.volume()), List.of()))));
+                    List.of(new Problem.Effect("moving", message, List.of(), List.of(move.volume()), List.of()))));
         });
         if (!RebalanceSettings.of(view.catalog()).enabled()) {
             notices.add(Problem.notice(
@@ -120,7 +121,9 @@ final class Rebalancer implements AutoCloseable {
         ClusterView view = host.store().view();
         long now = System.nanoTime();
         boolean plans = view.isCurrent() && view.planner().equals(Optional.of(host.name()));
-        if (!plans || !Rebalancing.isAllowed(view) || !view.catalog().presentHosts().equals(hosts)) {
+        if (!plans
+                || !Rebalancing.isAllowed(view)
+                || !view.catalog().presentHosts().equals(hosts)) {
             allowedSince = OptionalLong.empty();
             hosts = view.catalog().presentHosts();
         }

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
@@ -46,6 +47,12 @@ final class ReplicaSpace {
         });
     }
 
+    /// Returns the space that a volume takes on those of some hosts that report it.
+    static Map<String, Usage> usage(Peers peers, List<HostRecord> hosts, VolumeRecord volume) {
+        return peers.gather(
+                hosts, USAGE, Json.object().put("name", volume.name()).put("id", volume.id()), Usage.class);
+    }
+
     /// Rejects a new replica whose data would not fit into a host's pool. If the primary or that host does not report
     /// its usage, as those of earlier releases do not, the [Reserve] stops the copy instead.
     static void requireRoom(Peers peers, ClusterView view, VolumeRecord volume, String target) throws IOException {
@@ -53,15 +60,14 @@ final class ReplicaSpace {
         if (volume.origin() != null || primary.isEmpty()) {
             return;
         }
-        var usage = peers.gather(
+        var usage = usage(
+                peers,
                 Stream.of(primary.get(), target)
                         .distinct()
                         .flatMap(
                                 host -> Stream.ofNullable(view.catalog().hosts().get(host)))
                         .toList(),
-                USAGE,
-                Json.object().put("name", volume.name()).put("id", volume.id()),
-                Usage.class);
+                volume);
         Usage source = usage.get(primary.get());
         Usage there = usage.get(target);
         if (source != null

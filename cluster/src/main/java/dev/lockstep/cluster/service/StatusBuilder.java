@@ -1,7 +1,8 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.Problem;
+import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.Problem.Severity;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -16,12 +17,15 @@ import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.Reachability;
+import dev.lockstep.cluster.service.ProblemGroups.Cause;
+import dev.lockstep.cluster.service.Symptom.Note;
 import dev.lockstep.cluster.snapshot.Clone;
 import dev.lockstep.cluster.snapshot.Copies;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
@@ -34,6 +38,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Combines the catalog with the hosts' reports into the status that users see. It does no I/O.
 final class StatusBuilder {
+    /// The status of a volume, and the kind of each of its notes.
+    private record Examined(VolumeStatus status, List<Note> notes) {}
+
     private final ClusterView view;
     private final Map<String, HostReport> reports;
     private final Address export;
@@ -58,21 +65,13 @@ final class StatusBuilder {
     ClusterStatus cluster(String self, @Nullable String hostFault, List<GuestStatus> guests) {
         String fault = hostFault == null ? null : withRemedy(hostFault);
         Catalog catalog = view.catalog();
-        List<VolumeStatus> volumes =
-                catalog.volumes().values().stream().map(this::volume).toList();
+        List<Examined> examined =
+                catalog.volumes().values().stream().map(this::examine).toList();
+        List<VolumeStatus> volumes = examined.stream().map(Examined::status).toList();
         List<ClusterStatus.HostStatus> hosts =
                 catalog.presentHosts().stream().map(host -> host(host, volumes)).toList();
-        List<String> attention = new ArrayList<>(Stream.ofNullable(fault).toList());
-        catalog.faults()
-                .forEach((key, reason) -> attention.add(
-                        "the catalog key %s is invalid (%s); correct it in etcd".formatted(Names.quote(key), reason)));
-        catalog.presentHosts().forEach(host -> attention.addAll(hostNotes(host)));
-        attention.addAll(LinkWatch.notes(view, reports.keySet()));
-        ClusterShutdown.note(view).ifPresent(attention::add);
-        volumes.forEach(volume ->
-                volume.notes().forEach(note -> attention.add("volume %s: %s".formatted(volume.name(), note))));
-        guests.forEach(guest ->
-                guest.notes().forEach(note -> attention.add("guest %s: %s".formatted(guest.name(), note))));
+        ProblemGroups problems = causes(fault);
+        addNotes(problems, examined, guests);
         long rebuildRate = RebuildSettings.of(catalog).bytesPerSecond();
         return new ClusterStatus(
                 catalog.clusterId(),
@@ -85,9 +84,48 @@ final class StatusBuilder {
                 volumes,
                 guests,
                 List.of(),
-                attention,
-                attention.stream().map(it -> Problem.warning("other", it)).toList(),
+                problems.messages(),
+                problems.problems(),
                 null);
+    }
+
+    /// Returns the problems of the cluster and its hosts, as yet without effects.
+    private ProblemGroups causes(@Nullable String fault) {
+        ProblemGroups problems = new ProblemGroups();
+        problems.addCause(Cause.FAULT, Severity.CRITICAL, fault == null ? List.of() : List.of(fault));
+        List<String> invalid = new ArrayList<>();
+        view.catalog()
+                .faults()
+                .forEach((key, reason) -> invalid.add(
+                        "the catalog key %s is invalid (%s); correct it in etcd".formatted(Names.quote(key), reason)));
+        problems.addCause(new Cause("catalog", null), Severity.WARNING, invalid);
+        view.catalog().presentHosts().forEach(host -> addCauses(problems, host.name()));
+        problems.addCause(Cause.LINKS, Severity.WARNING, LinkWatch.notes(view, reports.keySet()));
+        problems.addCause(
+                new Cause("shutdown", null),
+                Severity.WARNING,
+                ClusterShutdown.note(view).stream().toList());
+        return problems;
+    }
+
+    private void addNotes(ProblemGroups problems, List<Examined> volumes, List<GuestStatus> guests) {
+        Suspects suspects = new Suspects(reports, links);
+        Map<String, List<Cause>> blocking = new HashMap<>();
+        for (Examined volume : volumes) {
+            String name = volume.status().name();
+            for (Note note : volume.notes()) {
+                List<Cause> causes = suspects.of(volume.status(), note);
+                problems.addNote(name, note, causes);
+                if (note.symptom().severity == Severity.CRITICAL) {
+                    blocking.computeIfAbsent(name, _ -> new ArrayList<>()).addAll(causes);
+                }
+            }
+        }
+        for (GuestStatus guest : guests) {
+            Symptom symptom = Symptom.of(guest);
+            List<Cause> causes = symptom == Symptom.GUEST ? List.of() : Suspects.of(guest, blocking);
+            guest.notes().forEach(note -> problems.addNote(guest.name(), symptom.note(note), causes));
+        }
     }
 
     /// Corrects the advice in a fault if `cluster recover` would be rejected, because it cannot read every pool.
@@ -131,32 +169,41 @@ final class StatusBuilder {
                 (int) primaries,
                 view.online().containsKey(host.name()),
                 version.release(),
-                version.format());
+                version.format(),
+                report == null ? 0 : report.totalBytes());
     }
 
-    private List<String> hostNotes(HostRecord host) {
-        HostReport report = reports.get(host.name());
-        boolean leased = view.online().containsKey(host.name());
-        if (report == null && !links.links(host.name()).unreachable().isEmpty()) {
-            // It runs, and the notes on the links name it.
-            return List.of();
-        }
+    private void addCauses(ProblemGroups problems, String host) {
+        HostReport report = reports.get(host);
         if (report == null) {
-            return List.of("host %s is offline; start its service%s".formatted(host.name(), removal(host.name())));
+            // A host that reports broken links is running, and the messages on the links name it.
+            if (links.links(host).unreachable().isEmpty()) {
+                problems.addCause(
+                        Cause.offline(host),
+                        Severity.WARNING,
+                        List.of("host %s is offline; start its service%s".formatted(host, removal(host))));
+            }
+            return;
         }
-        List<String> notes = new ArrayList<>();
-        if (view.isCurrent() && !leased) {
-            notes.add("host %s responds, but has no lease; check its connection to etcd".formatted(host.name()));
+        if (view.isCurrent() && !view.online().containsKey(host)) {
+            problems.addCause(
+                    new Cause("no-lease", host),
+                    Severity.WARNING,
+                    List.of("host %s responds, but has no lease; check its connection to etcd".formatted(host)));
         }
         if (report.poolFault() != null) {
-            notes.add("host %s: %s".formatted(host.name(), report.poolFault()));
+            problems.addCause(
+                    Cause.pool(host), Severity.WARNING, List.of("host %s: %s".formatted(host, report.poolFault())));
         }
-        ReplicaSpace.hostNote(host.name(), report).ifPresent(notes::add);
-        report.orphans()
-                .forEach(path -> notes.add(
-                        "host %s has the replica %s, which is not in the catalog; it is kept until you delete it"
-                                .formatted(host.name(), path)));
-        return notes;
+        problems.addCause(
+                Cause.space(host),
+                Severity.WARNING,
+                ReplicaSpace.hostNote(host, report).stream().toList());
+        List<String> orphans = report.orphans().stream()
+                .map(path -> "host %s has the replica %s, which is not in the catalog; it is kept until you delete it"
+                        .formatted(host, path))
+                .toList();
+        problems.addCause(new Cause("orphans", host), Severity.WARNING, orphans);
     }
 
     /// Returns the advice to remove an offline host; empty if the command would be rejected.
@@ -174,6 +221,10 @@ final class StatusBuilder {
     }
 
     VolumeStatus volume(VolumeRecord volume) {
+        return examine(volume).status();
+    }
+
+    private Examined examine(VolumeRecord volume) {
         Map<String, HostReport.VolumeReport> byHost = new TreeMap<>();
         reports.forEach((host, report) ->
                 Optional.ofNullable(report.volumes().get(volume.id())).ifPresent(it -> byHost.put(host, it)));
@@ -191,7 +242,10 @@ final class StatusBuilder {
         long sizeBytes = primary.map(it -> it.facts().sizeBytes()).orElse(volume.sizeBytes());
         ScrubReport scrub = new ScrubReport(view, volume);
         VolumeSettings settings = VolumeSettings.of(view.catalog(), volume);
-        return new VolumeStatus(
+        List<Note> notes = notes(volume, health, inSync, byHost);
+        Symptom ofScrub = scrub.status().differingBytes() > 0 ? Symptom.DIFFERENCE : Symptom.SCRUB_OVERDUE;
+        scrub.notes().forEach(text -> notes.add(ofScrub.note(text)));
+        VolumeStatus status = new VolumeStatus(
                 volume.name(),
                 volume.id(),
                 sizeBytes,
@@ -213,8 +267,23 @@ final class StatusBuilder {
                 members,
                 scrub.status(),
                 new VolumeStatus.Limits(settings.iops(), settings.bytesPerSecond()),
-                Stream.concat(notes(volume, health, inSync, byHost).stream(), scrub.notes().stream())
-                        .toList());
+                notes.stream().map(Note::text).toList(),
+                io(volume));
+        return new Examined(status, notes);
+    }
+
+    /// Returns the rates of a volume's clients; null if a host with clients does not report them.
+    private @Nullable IoRates io(VolumeRecord volume) {
+        IoRates sum = IoRates.IDLE;
+        for (HostReport report : reports.values()) {
+            HostReport.VolumeReport there = report.volumes().get(volume.id());
+            if (report.io() != null) {
+                sum = sum.plus(report.io().getOrDefault(volume.id(), IoRates.IDLE));
+            } else if (there != null && there.clients() > 0) {
+                return null;
+            }
+        }
+        return sum;
     }
 
     private VolumeStatus.Replica replica(
@@ -252,46 +321,54 @@ final class StatusBuilder {
         return primary.get().resyncs().isEmpty() ? VolumeStatus.Health.DEGRADED : VolumeStatus.Health.REBUILDING;
     }
 
-    private List<String> notes(
+    private List<Note> notes(
             VolumeRecord volume, VolumeStatus.Health health, int inSync, Map<String, HostReport.VolumeReport> byHost) {
-        List<String> notes = new ArrayList<>();
+        List<Note> notes = new ArrayList<>();
         switch (health) {
             case UNAVAILABLE ->
-                notes.add(new Diagnosis(view, volume, reports)
-                        .explain(view.fault() == null ? null : withRemedy(view.fault())));
+                notes.add(Symptom.UNAVAILABLE.note(new Diagnosis(view, volume, reports)
+                        .explain(view.fault() == null ? null : withRemedy(view.fault()))));
             case DEGRADED, REBUILDING -> {
-                notes.add("%d of %d replicas are in sync".formatted(inSync, volume.replicas()));
+                Symptom symptom = health == VolumeStatus.Health.DEGRADED ? Symptom.DEGRADED : Symptom.REBUILDING;
+                notes.add(symptom.note("%d of %d replicas are in sync".formatted(inSync, volume.replicas())));
                 HostReport.primary(reports.values(), view, volume)
                         .flatMap(it -> new Diagnosis(view, volume, reports)
                                 .explainSplitBrain(it.facts().membership().primary()))
+                        .map(Symptom.SPLIT_BRAIN::note)
                         .ifPresent(notes::add);
             }
             case CREATING, HEALTHY -> {}
         }
         byHost.forEach((host, report) -> Stream.of(report.failure(), report.obstacle())
                 .filter(Objects::nonNull)
-                .forEach(reason -> notes.add("on %s: %s".formatted(host, reason))));
-        LinkWatch.note(view, links, volume).ifPresent(notes::add);
-        ReplicaSpace.volumeNote(volume, reports).ifPresent(notes::add);
-        notes.addAll(snapshots.notes(volume));
+                .forEach(reason -> notes.add(new Note(Symptom.REPLICA, "on %s: %s".formatted(host, reason), host))));
+        LinkWatch.note(view, links, volume).map(Symptom.STRANDED::note).ifPresent(notes::add);
+        ReplicaSpace.volumeNote(volume, reports).map(Symptom.NO_SPACE::note).ifPresent(notes::add);
+        List<String> ofSnapshots = snapshots.notes(volume);
+        for (int index = 0; index < ofSnapshots.size(); index++) {
+            // If copies are missing, the first note is about them.
+            boolean ofCopies = index == 0 && !snapshots.lacking(volume).isEmpty();
+            notes.add((ofCopies ? Symptom.SNAPSHOT_COPIES : Symptom.SNAPSHOTS).note(ofSnapshots.get(index)));
+        }
         if (view.isCurrent()
                 && volume.origin() == null
                 && health != VolumeStatus.Health.UNAVAILABLE
                 && view.membership(volume).isEmpty()) {
-            notes.add(
-                    "etcd has lost its membership record; it cannot fail over until its members have stored it again");
+            notes.add(Symptom.NO_RECORD.note(
+                    "etcd has lost its membership record; it cannot fail over until its members have stored it again"));
         }
         boolean needsHost = volume.hosts().size() < volume.replicas()
                 || volume.hosts().stream()
                         .anyMatch(host -> !reports.containsKey(host) || view.mode(host) == HostRecord.Mode.EVACUATED);
         if (needsHost && view.isCurrent() && placement.choose(volume, List.of()).isEmpty()) {
-            notes.add("no host can take a new replica: " + placement.obstacles(volume));
+            notes.add(Symptom.NO_HOST.note("no host can take a new replica: " + placement.obstacles(volume)));
         }
         List<String> sharing = volume.hosts().stream()
                 .filter(host -> placement.neighbours(host, volume.hosts()) > 0)
                 .toList();
         if (!sharing.isEmpty()) {
-            notes.add("the replicas on %s share a zone".formatted(String.join(" and ", sharing)));
+            notes.add(Symptom.SHARED_ZONE.note(
+                    "the replicas on %s share a zone".formatted(String.join(" and ", sharing))));
         }
         return notes;
     }

@@ -33,6 +33,7 @@ final class VolumeWorkers implements AutoCloseable {
 
     private final LocalHost host;
     private final NodeHost nodes;
+    private final IoSampler sampler;
     private final Function<String, VolumeWorker> factory;
     private final Loop loop = new Loop("volumes", this::dispatch);
     private final Map<String, VolumeWorker> workers = new ConcurrentHashMap<>();
@@ -40,7 +41,8 @@ final class VolumeWorkers implements AutoCloseable {
     /// The view of the last dispatch; null if the host was not a member. Used only by the loop.
     private @Nullable ClusterView dispatched;
 
-    VolumeWorkers(LocalHost host, NodeHost nodes, Function<String, VolumeWorker> factory) {
+    VolumeWorkers(LocalHost host, NodeHost nodes, IoSampler sampler, Function<String, VolumeWorker> factory) {
+        this.sampler = sampler;
         this.nodes = nodes;
         this.host = host;
         this.factory = factory;
@@ -149,12 +151,17 @@ final class VolumeWorkers implements AutoCloseable {
         (volume == null ? workers.values().stream() : Stream.ofNullable(workers.get(volume)))
                 .forEach(worker -> volumes.putAll(worker.report()));
         Pool.Space space = host.pool().space();
+        String wanted = Optional.ofNullable(volume)
+                .map(name -> host.store().view().catalog().volumes().get(name))
+                .map(VolumeRecord::id)
+                .orElse("");
         return new HostReport(
-                space.totalBytes(),
-                space.freeBytes(),
-                host.pool().fault(),
-                volumes,
-                volume == null ? orphans() : List.of());
+                        space.totalBytes(),
+                        space.freeBytes(),
+                        host.pool().fault(),
+                        volumes,
+                        volume == null ? orphans() : List.of())
+                .withIo(sampler.rates(id -> volume == null || id.equals(wanted)));
     }
 
     private List<String> orphans() throws InterruptedException {

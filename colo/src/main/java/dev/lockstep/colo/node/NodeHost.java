@@ -37,6 +37,7 @@ import java.util.SortedSet;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Consumer;
 import java.util.function.Function;
 
 /// Runs any number of volumes in one process, behind one client socket, one replication listener and one monitor.
@@ -259,6 +260,11 @@ public final class NodeHost implements AutoCloseable {
     /// Returns a volume as this host's clients use it.
     public Optional<HostVolume> served(String volume) {
         return find(volume).map(HostedVolume::volume);
+    }
+
+    /// Passes each volume that this host serves to an action.
+    public void forEachServed(Consumer<HostVolume> action) {
+        volumes.values().forEach(entry -> action.accept(entry.volume()));
     }
 
     /// Whether the clients on this host are the ones that write to a volume.

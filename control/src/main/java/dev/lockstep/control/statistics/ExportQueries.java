@@ -5,6 +5,7 @@ import dev.lockstep.metrics.DiskHealth;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
+import java.util.Collection;
 import java.util.List;
 
 /// Statistics and health queries for a server that has fixed exports and no storage daemon.
@@ -21,11 +22,14 @@ public final class ExportQueries {
                 .map(export -> new DiskHealth.Exported(export.name(), export.root(), export.statistics()))
                 .toList();
         monitor.register(DiskHealth.COMMAND, List.of(), (_, _) -> health.check(disks));
-        monitor.register("query-blockstats", List.of(), (_, _) -> {
-            ArrayNode all = Json.array();
-            disks.forEach(disk -> StatisticsReport.sums(
-                    all.addObject().put("device", disk.id()).putObject("stats"), disk.statistics()));
-            return all;
-        });
+        monitor.register("query-blockstats", List.of(), (_, _) -> blockstats(exports));
+    }
+
+    /// Returns the reply of `query-blockstats`.
+    public static ArrayNode blockstats(Collection<Export> exports) {
+        ArrayNode all = Json.array();
+        exports.forEach(export -> StatisticsReport.sums(
+                all.addObject().put("device", export.name()).putObject("stats"), export.statistics()));
+        return all;
     }
 }

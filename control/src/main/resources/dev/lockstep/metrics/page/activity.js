@@ -1,61 +1,45 @@
 // I/O rates and job progress, computed from the differences between samples of status.json.
-import {badge, bytes, card, count, html, latency, progress, svg} from './ui.js';
+import {MEASURES, ioCharts, sum} from './charts.js';
+import {badge, card, html, progress} from './ui.js';
 
 /** The number of samples in a chart. */
 export const HISTORY = 60;
 
-const DIRECTIONS = {read: 'rd', write: 'wr'};
-const MEASURES = {
-  IOPS: {of: delta => delta.operations / delta.seconds, format: count},
-  Throughput: {of: delta => delta.bytes / delta.seconds, format: value => `${bytes(value)}/s`},
-  Latency: {of: delta => delta.operations ? delta.total_time_ns / delta.operations : 0, format: latency},
-};
+const PREFIXES = {read: 'rd', write: 'wr', flush: 'flush'};
 
-/** Sums the growth of the counters between two samples, for one export or for all. */
-function growth(before, after, prefix, device) {
-  const delta = {seconds: (after.clockMs - before.clockMs) / 1000, operations: 0, bytes: 0, total_time_ns: 0};
+/** Returns the rates of each export between two samples. */
+function rates(before, after) {
+  const seconds = (after.clockMs - before.clockMs) / 1000;
   const earlier = new Map(before.exports.map(each => [each.device, each.stats]));
-  for (const {stats, device: name} of after.exports.filter(each => device === undefined || each.device === device)) {
-    for (const key of ['operations', 'bytes', 'total_time_ns']) {
-      // Counters restart when an export is replaced.
-      delta[key] += Math.max(0, stats[`${prefix}_${key}`] - (earlier.get(name) ?? stats)[`${prefix}_${key}`]);
-    }
-  }
-  return delta;
-}
-
-function tile(title, measure, deltas) {
-  const series = Object.entries(deltas).map(([direction, each]) => [direction, each.map(measure.of)]);
-  const top = Math.max(1, ...series.flatMap(([, values]) => values)) * 1.1;
-  const lines = series.filter(([, values]) => values.length > 1).map(([direction, values]) => {
-    const x = index => 100 * index / (values.length - 1);
-    const points = values.map((value, index) => `${x(index)},${99 - 98 * value / top}`).join(' ');
-    return svg('g', {class: direction}, svg('polygon', {points: `0,100 ${points} 100,100`}), svg('polyline', {points}));
+  return after.exports.map(({device, stats}) => {
+    // Counters restart when an export is replaced.
+    const growth = key => Math.max(0, stats[key] - (earlier.get(device) ?? stats)[key]) || 0;
+    return Object.fromEntries(Object.entries(PREFIXES).flatMap(([operation, prefix]) => {
+      const requests = growth(`${prefix}_operations`);
+      return [
+        [`${operation}Iops`, requests / seconds],
+        [`${operation}BytesPerSecond`, growth(`${prefix}_bytes`) / seconds],
+        [`${operation}LatencyMs`, requests && growth(`${prefix}_total_time_ns`) / requests / 1e6]];
+    }));
   });
-  return html('div', {},
-    html('div', 'label', title),
-    html('div', 'values', series.map(([direction, values]) => html('div', direction,
-      html('b', {}, values.length ? measure.format(values.at(-1)) : '–'), html('span', 'label', direction)))),
-    svg('svg', {class: 'chart', viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': true}, lines));
 }
 
 function exportTable(before, after) {
   const columns = Object.entries(MEASURES).flatMap(([title, measure]) =>
-    Object.entries(DIRECTIONS).map(([direction, prefix]) => ({title: `${title}, ${direction}`, measure, prefix})));
+    ['read', 'write'].map(operation => ({title: `${title}, ${operation}`, measure, operation})));
   return html('div', 'scroll', html('table', {},
     html('tr', {}, html('th', {}, 'Export'), columns.map(column => html('th', {}, column.title))),
-    after.exports.map(({device}) => html('tr', {}, html('td', {}, device), columns.map(({measure, prefix}) =>
-      html('td', {}, measure.format(measure.of(growth(before, after, prefix, device)))))))));
+    rates(before, after).map((point, index) => html('tr', {}, html('td', {}, after.exports[index].device),
+      columns.map(({measure, operation}) => html('td', {}, measure.format(measure.of(point, operation))))))));
 }
 
 /** `samples` are oldest first. */
 export function ioCard(samples) {
   const now = samples.at(-1);
   if (!now.exports.length) return null;
-  const deltas = Object.fromEntries(Object.entries(DIRECTIONS).map(([direction, prefix]) =>
-    [direction, samples.slice(1).map((after, index) => growth(samples[index], after, prefix))]));
-  return card(['I/O', samples.length > 2 && html('span', 'end label', `last ${Math.round((now.clockMs - samples[0].clockMs) / 1000)} s`)],
-    html('div', 'tiles', Object.entries(MEASURES).map(([title, measure]) => tile(title, measure, deltas))),
+  const points = samples.slice(1).map((after, index) => sum(rates(samples[index], after)));
+  return card('I/O',
+    ioCharts(points, points.at(-1), index => samples[index + 1].timeMs),
     now.exports.length > 1 && samples.length > 1 && exportTable(samples.at(-2), now));
 }
 

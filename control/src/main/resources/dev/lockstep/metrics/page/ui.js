@@ -1,6 +1,9 @@
 // Elements and number formats shared by the sections of the status page.
 // Strings from the server only ever become text nodes or attribute values, never markup.
 
+/** Longer than the time for which a cluster waits for one of its hosts. */
+const TIMEOUT_MS = 15000;
+
 function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     // The content security policy forbids style attributes, but allows the style object.
@@ -41,9 +44,28 @@ export const card = (title, ...children) => html('section', {}, html('h2', 'row'
 export const badge = (tone, text) => html('span', `badge ${tone}`, text);
 
 /** A message in which `text in backquotes` is shown as code. */
-export function notice(tone, title, message) {
-  const parts = message.split('`').map((part, index) => index % 2 ? html('code', {}, part) : part);
-  return html('p', `notice ${tone}`, html('strong', {}, title), parts);
+export const prose = message => message.split('`').map((part, index) => index % 2 ? html('code', {}, part) : part);
+
+export const notice = (tone, title, message) => html('p', `notice ${tone}`, html('strong', {}, title), prose(message));
+
+/** A bar with a section for each `[tone, share]`. The shares are between 0 and 1. */
+export const meter = (...sections) => html('div', 'bar', sections.filter(([, share]) => share > 0)
+  .map(([tone, share]) => html('div', {class: tone, style: {width: `${(100 * Math.min(1, share)).toFixed(1)}%`}})));
+
+/** `columns` maps each title to a function that returns the cell of an item. Titles that end in # are numbers. */
+export function table(items, columns, header = title => title) {
+  const align = title => title.endsWith('#') ? 'number' : '';
+  return html('div', 'scroll', html('table', 'list',
+    html('tr', {}, Object.keys(columns).map(title => html('th', align(title), header(title.replace('#', ''))))),
+    items.map(item => html('tr', {}, Object.entries(columns).map(([title, cell]) =>
+      html('td', align(title), cell(item) ?? html('span', 'muted', '–')))))));
+}
+
+/** Fetches a JSON file from the server. */
+export async function get(file) {
+  const response = await fetch(file, {signal: AbortSignal.timeout(TIMEOUT_MS)});
+  if (!response.ok) throw new Error(await response.text());
+  return response.json();
 }
 
 /** A row of labelled values. Values that are null, undefined or false are left out. */
@@ -70,7 +92,9 @@ export function bytes(count) {
   return `${rounded(count / 1024 ** power)} ${units[power]}`;
 }
 
-export const count = value => Math.round(value).toLocaleString('en-US');
+const NUMBERS = new Intl.NumberFormat('en-US');
+
+export const count = value => NUMBERS.format(Math.round(value));
 
 export function latency(nanos) {
   if (!nanos) return '–';
@@ -84,6 +108,12 @@ export function duration(exact) {
   if (seconds < 60) return `${seconds} s`;
   if (minutes < 60) return `${minutes} min ${seconds % 60} s`;
   return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} d ${hours % 24} h`;
+}
+
+/** An age, in its largest unit. */
+export function ago(seconds) {
+  const [unit, size] = [['d', 86400], ['h', 3600], ['min', 60]].find(([, each]) => seconds >= 2 * each) ?? ['s', 1];
+  return `${Math.floor(seconds / size)} ${unit} ago`;
 }
 
 /** The browser's local time, with the date unless it is today. */

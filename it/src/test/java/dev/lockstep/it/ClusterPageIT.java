@@ -1,0 +1,297 @@
+package dev.lockstep.it;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.SoakOnly;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.guest.DomainDisk;
+import dev.lockstep.metrics.MetricsServer;
+import dev.lockstep.metrics.Queries;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.locks.LockSupport;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Operates the page of a real cluster in a browser, and compares it with the commands and the metrics.
+@NeedsPeers
+class ClusterPageIT {
+    private static final Duration TIMEOUT = Duration.ofSeconds(90);
+    private static final Path TARGET = Lockstep.ROOT.resolve("it/target");
+    private static final String NAMES = "#rows td:first-child";
+    private static final long GIB = 1L << 30;
+
+    @TempDir
+    private Path directory;
+
+    /// Clients that read, write and flush at a varying pace until they are closed.
+    private static final class Load implements AutoCloseable {
+        private final ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
+        private final List<Future<?>> clients = new ArrayList<>();
+        private volatile boolean closed;
+
+        /// Adds a client that uses the first 64 blocks of a disk, and closes it.
+        void add(RemoteDevice disk, int blockBytes, int iops, double writeShare) {
+            Random random = new Random(clients.size());
+            clients.add(threads.submit(() -> {
+                try (disk) {
+                    ByteBuffer block = ByteBuffer.allocate(blockBytes).put((byte) 1);
+                    double phase = random.nextDouble(2 * Math.PI);
+                    for (long request = 1; !closed; request++) {
+                        long offset = (long) random.nextInt(64) * blockBytes;
+                        if (random.nextDouble() < writeShare) {
+                            disk.write(offset, block.clear(), Set.of());
+                        } else {
+                            disk.read(offset, block.clear());
+                        }
+                        if (writeShare > 0 && request % 25 == 0) {
+                            disk.flush();
+                        }
+                        LockSupport.parkNanos((long)
+                                (1e9 / iops * (1 + 0.6 * Math.sin(phase + request / (4.0 * iops)))));
+                    }
+                }
+                return null;
+            }));
+        }
+
+        @Override
+        public void close() {
+            closed = true;
+            threads.close();
+            for (Future<?> client : clients) {
+                if (client.state() == Future.State.FAILED) {
+                    throw new AssertionError("a client has failed", client.exceptionNow());
+                }
+            }
+        }
+    }
+
+    private static MetricsServer serve(Queries monitor) throws IOException {
+        return new MetricsServer(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), monitor);
+    }
+
+    private static String url(MetricsServer server) {
+        return "http://127.0.0.1:%d/".formatted(server.address().getPort());
+    }
+
+    private static String run(TestCluster cluster, String command) {
+        return Lockstep.run((command + " --monitor " + cluster.config("alpha").monitor()).split(" "))
+                .expectSuccess()
+                .output();
+    }
+
+    private void scheduleBackups(ClusterClient client) throws Exception {
+        ObjectNode request = Json.object()
+                .put(
+                        "destination",
+                        Json.text(Json.object()
+                                .put("repo", directory.resolve("backups").toString())));
+        request.putObject("schedule")
+                .put("interval", 86_400)
+                .put("keep-daily", 7)
+                .put("zone", "UTC");
+        client.execute("backup-schedule", request);
+    }
+
+    @Test
+    void the_page_the_commands_and_the_metrics_show_the_clients_of_all_hosts_and_one_problem_for_a_lost_host()
+            throws Exception {
+        try (Browser browser = new Browser(directory);
+                TestCluster cluster = new TestCluster(directory, "alpha", "bravo", "charlie");
+                MetricsServer http = serve(cluster.on("alpha")::execute)) {
+            ClusterClient alpha = cluster.on("alpha");
+            for (String volume : List.of("db", "logs", "web-root")) {
+                alpha.create(volume, TestCluster.SIZE, 3);
+            }
+            alpha.execute(
+                    "guest-create",
+                    Json.object().put("name", "web").put("start", false).put("xml", """
+                    <domain type='kvm'><name>web</name><uuid>00000000-0000-0000-0000-000000000001</uuid>
+                    <memory>65536</memory><devices>%s</devices></domain>""".formatted(
+                                    DomainDisk.xml("vda", "web-root", directory.resolve("alpha.nbd")))));
+            try (Load load = new Load()) {
+                load.add(cluster.open("bravo", "db"), 16 << 10, 100, 0.5);
+                load.add(cluster.open("charlie", "web-root"), 4 << 10, 20, 0);
+                browser.open(url(http));
+                browser.awaitMatches(".totals", "3 of 3 online", "3 of 3 healthy", "1 stopped");
+                TestSnapshots.on(cluster, "alpha").create("db@before-upgrade");
+                alpha.verify("db", 0, false);
+                scheduleBackups(alpha);
+                checkViews(browser);
+                checkRatesElsewhere(cluster, url(http));
+            }
+            cluster.crash("charlie");
+            checkLostHost(cluster, browser);
+            checkManyVolumes(alpha, browser);
+        }
+    }
+
+    private static void checkViews(Browser browser) throws Exception {
+        browser.click("IOPS");
+        browser.awaitTexts(NAMES, List.of("db", "web-root", "logs"));
+        browser.click("db");
+        browser.awaitMatches(
+                ".details",
+                "Volume db healthy",
+                "Used [1-9][0-9.]* [KM]iB",
+                "IOPS [1-9][0-9.]*read [1-9][0-9.]*write",
+                "Latency [0-9.]+ [µm]sread [0-9.]+ [µm]swrite",
+                "Last scrub [0-9]+ s ago no differences",
+                "Last backup [0-9]+ s ago",
+                "before-upgrade");
+        // The line of the writes has left the bottom of its chart.
+        await().atMost(TIMEOUT)
+                .until(() -> browser.evaluate(
+                                "document.querySelector('.chart .write path:last-child')?.getBBox().y < 99")
+                        .asBoolean());
+        browser.click("24 h");
+        browser.awaitTexts(".details .chosen", List.of("24 h"));
+        browser.click("5 min");
+        browser.click("‹ Cluster");
+        browser.click("Guests");
+        browser.awaitTexts(NAMES, List.of("web"));
+        browser.click("web");
+        browser.awaitMatches(
+                ".details", "Guest web stopped", "IOPS [1-9][0-9.]*read 0write", "web-root healthy", "Snapshots [0-9]");
+        browser.screenshot(TARGET.resolve("guest-page.png"), 2000);
+        browser.click("‹ Cluster");
+    }
+
+    private static void checkRatesElsewhere(TestCluster cluster, String url) throws Exception {
+        String top = run(cluster, "top -n 1");
+        assertTrue(top.matches("(?s)3 of 3 hosts.*\nvolume .*latency\ndb +- +healthy +[1-9].*\nweb-root +web .*"), top);
+        String one = run(cluster, "top -n 1 --volume db");
+        assertTrue(one.matches("(?s)volume .*latency\ndb +- +healthy +[1-9].*") && !one.contains("logs"), one);
+        String metrics = Peer.run("curl", "-fsS", "--noproxy", "*", url + "metrics")
+                .expectSuccess()
+                .output();
+        assertTrue(metrics.matches("(?s).*\nlockstep_cluster_volume_io_write_iops\\{[^}]*\"db\"} [1-9].*"), metrics);
+        assertTrue(metrics.matches("(?s).*\nlockstep_cluster_guest_volume\\{[^}]*\"web-root\"} 1.*"), metrics);
+        JsonNode counters = cluster.on("bravo").execute("query-blockstats", Json.object());
+        assertTrue(
+                counters.valueStream()
+                        .anyMatch(it -> it.path("device").asText().equals("db")
+                                && it.at("/stats/wr_operations").asLong() > 0),
+                counters::toString);
+        TestCluster.assertRejected(
+                "the span must be",
+                () -> cluster.on("alpha")
+                        .execute("query-io-history", Json.object().put("span", 7)));
+    }
+
+    private static void checkLostHost(TestCluster cluster, Browser browser) {
+        browser.awaitMatches(".problem:first-of-type", "^warning Host charlie is offline.* 3 volumes are degraded");
+        browser.awaitMatches("#cluster", "2 of 3 online", "without the clients on charlie");
+        browser.click("3 volumes are degraded");
+        browser.awaitMatches("#list", "3 volumes are degraded ×", "db degraded .*charlie: offline");
+        String status = run(cluster, "cluster status");
+        assertTrue(
+                status.matches("(?s)2 of 3 hosts online.*- warning: host charlie is offline[^\n]*\n"
+                        + "  - 3 volumes are degraded \\(db, logs, web-root\\)\n.*"),
+                status);
+        assertFalse(status.contains("volume db: "), status);
+    }
+
+    /// Repeats a volume of the real status 1,000 times.
+    private static void checkManyVolumes(ClusterClient client, Browser browser) throws Exception {
+        JsonNode status = client.execute("cluster-status", Json.object());
+        ArrayNode volumes = (ArrayNode) status.path("volumes");
+        ObjectNode model = (ObjectNode) volumes.get(0);
+        volumes.removeAll();
+        IntStream.range(0, 1000)
+                .forEach(number -> volumes.add(model.deepCopy()
+                        .put("name", "vol" + number)
+                        .put("sizeBytes", (number + 1) * GIB)
+                        .put("health", number == 777 ? "unavailable" : "degraded")));
+        try (MetricsServer http = serve((command, arguments) ->
+                command.equals("cluster-status") ? status : client.execute(command, arguments))) {
+            browser.open(url(http));
+            browser.awaitMatches("#list", "Volumes 1,000", "Last backup vol777 unavailable .* vol0 ", "1–25 of 1,000");
+            assertEquals(25, browser.texts(NAMES).size());
+            browser.screenshot(TARGET.resolve("large-page.png"), 2000);
+            browser.click("Size");
+            browser.click("Next");
+            browser.awaitMatches("#list", "26–50 of 1,000");
+            browser.evaluate("document.getElementById('search').focus()");
+            browser.type("VOL99");
+            browser.awaitMatches("#list", "Volumes 11 of 1,000", "Last backup vol999 ");
+            // The field keeps the focus while the list changes.
+            browser.type("5 charlie");
+            browser.awaitTexts(NAMES, List.of("vol995"));
+        }
+    }
+
+    /// Takes the pictures of the manual. With `-Dlockstep.write=true` it replaces those in `docs`.
+    @SoakOnly
+    @Test
+    void the_pictures_show_a_cluster_that_has_lost_a_host_under_load() throws Exception {
+        Path pictures = Boolean.getBoolean("lockstep.write") ? Lockstep.ROOT.resolve("docs") : TARGET;
+        try (TestCluster cluster = new TestCluster(directory);
+                Load load = new Load()) {
+            for (String host : List.of("alpha", "bravo", "charlie", "delta")) {
+                cluster.join(cluster.configure(host, 500 * GIB, "key", cluster.etcd.arbiterOptions()));
+            }
+            ClusterClient alpha = cluster.on("alpha");
+            List<String> names = List.of("postgres", "mail", "git", "web-1", "web-2", "ci-cache", "wiki");
+            for (String name : names) {
+                alpha.create(name, (name.startsWith("web") ? 10 : 5L * name.length()) * GIB, 3);
+            }
+            load.add(cluster.open("alpha", "postgres"), 8 << 10, 400, 0.35);
+            load.add(cluster.open("bravo", "mail"), 16 << 10, 80, 0.3);
+            load.add(cluster.open("charlie", "git"), 128 << 10, 30, 0.2);
+            load.add(cluster.open("bravo", "web-1"), 32 << 10, 60, 0.05);
+            load.add(cluster.open("charlie", "web-2"), 32 << 10, 50, 0.05);
+            TestSnapshots.on(cluster, "alpha").create("postgres@before-upgrade");
+            scheduleBackups(alpha);
+            for (String name : names) {
+                JsonNode step = alpha.verify(name, 0, false);
+                while (step.path("endBytes").asLong() < step.path("diskBytes").asLong()) {
+                    step = alpha.verify(name, step.path("endBytes").asLong(), false);
+                }
+            }
+            awaitPoints(alpha, 35);
+            cluster.crash("delta");
+            awaitPoints(alpha, 45);
+            try (Browser browser = new Browser(directory);
+                    MetricsServer http = serve(alpha::execute)) {
+                browser.open(url(http) + "#sort=IOPS");
+                browser.awaitMatches("#cluster", "Host delta is offline", "without the clients on delta");
+                browser.screenshot(pictures.resolve("cluster-page.png"), 2000);
+                browser.click("postgres");
+                browser.awaitMatches(".details", "before-upgrade", "without the clients on delta");
+                browser.screenshot(pictures.resolve("volume-page.png"), 2000);
+            }
+        }
+    }
+
+    private static void awaitPoints(ClusterClient client, int count) {
+        await().atMost(Duration.ofMinutes(3))
+                .pollInterval(Duration.ofSeconds(2))
+                .until(() -> client.execute("query-io-history", Json.object())
+                                .path("points")
+                                .size()
+                        >= count);
+    }
+}
