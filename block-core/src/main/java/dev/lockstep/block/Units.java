@@ -8,4 +8,9 @@ public final class Units {
     public static final int SECTOR_BYTES = 512;
 
     private Units() {}
+
+    /// Formats a share for a message, as in `40 %`. It rounds down, so that only complete work shows 100 %.
+    public static String percent(long done, long total) {
+        return (long) (100.0 * done / Math.max(1, total)) + " %";
+    }
 }

@@ -9,6 +9,8 @@ import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.importer.ImageCopy;
+import dev.lockstep.cluster.importer.ImportSource;
 import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

@@ -3,11 +3,8 @@ package dev.lockstep.cli.cluster;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.importer.GuestImport;
 import java.io.IOException;
-import java.nio.channels.FileChannel;
-import java.nio.file.Path;
-import java.nio.file.StandardOpenOption;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -39,23 +36,6 @@ final class GuestImportCommand extends GuestCommand.Add {
     @Override
     JsonNode execute(ClusterClient client, ObjectNode request) throws IOException, InterruptedException {
         int count = replicas == null ? 0 : VolumeCommand.checkReplicas(replicas);
-        ObjectNode check = request.deepCopy().put("vhost-user", vhostUser);
-        JsonNode domain = client.execute("guest-import-check", check.without("timeout"));
-        Virsh virsh = new Virsh(
-                domain.path("uuid").asText(), Path.of(domain.path("socket").asText()));
-        Path lock = Path.of("/run/lockstep-import-%s.lock".formatted(virsh.uuid()));
-        ObjectNode add = request.put("start", false);
-        try (FileChannel file = FileChannel.open(lock, StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
-            if (file.tryLock() == null) {
-                throw new IOException("another import of it is running");
-            }
-            return new GuestImport(client, virsh, count, this::printProgress)
-                    .run(vhostUser, xml -> client.execute("guest-add", add.put("xml", xml)));
-        } catch (IOException e) {
-            throw new IOException(
-                    "cannot import the guest %s: %s"
-                            .formatted(Names.quote(request.path("name").asText()), e.getMessage()),
-                    e);
-        }
+        return GuestImport.run(client, request, count, vhostUser, this::printProgress);
     }
 }

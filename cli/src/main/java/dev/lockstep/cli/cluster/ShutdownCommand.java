@@ -3,17 +3,13 @@ package dev.lockstep.cli.cluster;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.VolumeStatus;
-import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.procedure.ShutdownProcedure;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
-import java.util.function.Predicate;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
 
@@ -33,11 +29,6 @@ import picocli.CommandLine.Option;
             "  lockstep cluster shutdown --force --timeout 120   for a UPS"
         })
 final class ShutdownCommand extends ClientCommand {
-    private static final Duration POWER_OFF_TIMEOUT = Duration.ofMinutes(1);
-
-    /// Allows for brief clients, such as the copy of a guest's firmware state.
-    private static final Duration CLIENT_TIMEOUT = Duration.ofSeconds(5);
-
     @Option(
             names = "--timeout",
             paramLabel = "SECONDS",
@@ -62,60 +53,7 @@ final class ShutdownCommand extends ClientCommand {
             print(client.execute("cluster-cancel-shutdown", Json.object()), "The guests may start again.");
             return;
         }
-        requireNoClients(client, volume -> volume.guest() == null, "");
-        JsonNode _ = client.execute("cluster-shutdown", Json.object());
-        List<String> running = awaitGuests(client, timeout);
-        if (!running.isEmpty() && force) {
-            printProgress("powering off " + String.join(", ", running));
-            JsonNode _ = client.execute("cluster-shutdown", Json.object().put("force", true));
-            running = awaitGuests(client, POWER_OFF_TIMEOUT);
-        }
-        String remedy = ". The shutdown remains in effect; repeat the command, or run it with --cancel";
-        if (!running.isEmpty() && !force) {
-            throw new IOException("cannot shut down the cluster: %s still running after %d s%s or --force"
-                    .formatted(
-                            String.join(", ", running) + (running.size() == 1 ? " is" : " are"),
-                            timeout.toSeconds(),
-                            remedy));
-        }
-        requireNoClients(client, _ -> true, remedy);
-        printProgress("stopping the volumes");
-        report(client.execute("cluster-stop", Json.object()));
-    }
-
-    private void requireNoClients(ClusterClient client, Predicate<VolumeStatus> chosen, String remedy)
-            throws IOException, InterruptedException {
-        long deadline = System.nanoTime() + CLIENT_TIMEOUT.toNanos();
-        await(() -> {
-            Optional<String> used = client.status().volumes().stream()
-                    .filter(volume -> volume.clients() > 0 && chosen.test(volume) && !force)
-                    .map(volume -> "the volume %s has clients".formatted(volume.name()))
-                    .findFirst();
-            if (used.isPresent() && System.nanoTime() - deadline >= 0) {
-                throw new IOException("cannot shut down the cluster: %s. Disconnect them, or pass --force%s"
-                        .formatted(used.get(), remedy));
-            }
-            return used.orElse("");
-        });
-    }
-
-    /// Waits until the guests of the online hosts are off, and returns those that are not.
-    private List<String> awaitGuests(ClusterClient client, Duration limit) throws IOException, InterruptedException {
-        long deadline = System.nanoTime() + limit.toNanos();
-        List<String> running = new ArrayList<>();
-        await(() -> {
-            ClusterStatus status = client.status();
-            running.clear();
-            status.guests().stream()
-                    .filter(guest ->
-                            status.hosts().stream().anyMatch(host -> host.online() && guest.isActiveOn(host.name())))
-                    .map(GuestStatus::name)
-                    .forEach(running::add);
-            return running.isEmpty() || System.nanoTime() - deadline >= 0
-                    ? ""
-                    : "waiting for " + String.join(", ", running);
-        });
-        return running;
+        report(new ShutdownProcedure(client, force, this::printProgress).run(timeout));
     }
 
     private void report(JsonNode results) throws IOException {

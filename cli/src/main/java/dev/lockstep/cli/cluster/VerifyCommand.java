@@ -5,10 +5,9 @@ import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.colo.Side.SnapshotFault;
+import dev.lockstep.cluster.procedure.Verification;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
-import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -45,73 +44,47 @@ final class VerifyCommand extends VolumeCommand.Named {
         if (prefer != null && !repair) {
             throw new UsageError("--prefer needs --repair");
         }
-        int compared = client.volume(name).inSync();
-        ArrayNode ranges = Json.array();
-        SnapshotFaults snapshots = new SnapshotFaults(client, name);
-        long count = 0;
-        boolean undecided = false;
-        long offset = 0;
-        long size;
-        do {
-            JsonNode step = prefer == null ? client.verify(name, offset, repair) : client.repair(name, offset, prefer);
-            for (JsonNode range : step.path("votes").isEmpty() ? step.path("differing") : step.path("votes")) {
-                boolean decided = range.path("majority").asBoolean(true);
-                undecided |= !decided;
-                count++;
-                if (isJson()) {
-                    ranges.add(range);
-                } else {
-                    String hosts = range.path("minority")
-                            .valueStream()
-                            .map(JsonNode::asText)
-                            .collect(Collectors.joining(","));
-                    System.out.println("%s %s %s"
-                            .formatted(range.path("offset"), range.path("length"), decided ? hosts : "no-majority")
-                            .strip());
-                }
-            }
-            for (String line : snapshots.add(step.path("snapshots"))) {
-                if (!isJson()) {
-                    System.out.println(line);
-                }
-            }
-            offset = step.path("endBytes").asLong();
-            size = step.path("diskBytes").asLong();
-            if (offset < size) {
-                printProgress("compared " + StatusText.percent(offset, size));
-            }
-        } while (offset < size);
-
-        undecided |= snapshots.has(SnapshotFault.NO_MAJORITY);
-        boolean differs = undecided || (!repair && count > 0) || snapshots.has(SnapshotFault.DIFFERS);
-        boolean isEqual = !differs && !snapshots.has(SnapshotFault.DAMAGED);
-        if (isEqual || isJson()) {
-            ObjectNode result = Json.object()
+        Findings findings = new Findings();
+        Verification.Result result = new Verification(name, repair, prefer).run(client, findings, this::printProgress);
+        if (result.failure() == null || isJson()) {
+            ObjectNode json = Json.object()
                     .put("name", name)
-                    .put("sizeBytes", size)
-                    .put("comparedReplicas", compared)
-                    .put("equal", isEqual);
-            if (!snapshots.all().isEmpty()) {
-                result.set("snapshots", snapshots.all());
+                    .put("sizeBytes", result.sizeBytes())
+                    .put("comparedReplicas", result.comparedReplicas())
+                    .put("equal", result.failure() == null);
+            if (!result.snapshotFaults().isEmpty()) {
+                json.set("snapshots", result.snapshotFaults());
             }
             print(
-                    result.set("differing", ranges),
-                    count == 0 && snapshots.all().isEmpty()
-                            ? "%d bytes are the same on the %d replicas that are in sync.".formatted(size, compared)
-                            : "Repaired the listed ranges.");
+                    json.set("differing", findings.ranges),
+                    result.hasFindings()
+                            ? "Repaired the listed ranges."
+                            : "%d bytes are the same on the %d replicas that are in sync."
+                                    .formatted(result.sizeBytes(), result.comparedReplicas()));
         }
-        if (differs) {
-            throw new IOException(
-                    undecided
-                            ? "no majority of the replicas of %s agrees on some ranges; restore them from a backup, write them again, or pass --repair --prefer HOST"
-                                    .formatted(name)
-                            : "the replicas of %s differ in the listed ranges; pass --repair to rewrite them"
-                                    .formatted(name));
+        if (result.failure() != null) {
+            throw new IOException(result.failure());
         }
-        if (!isEqual) {
-            throw new IOException(
-                    "the listed copies of the snapshots of %s are damaged, and are replaced if another host has them; check the disks there, and see `lockstep snapshot list %s`"
-                            .formatted(name, name));
+    }
+
+    /// Prints each finding, or with `--json` collects the ranges.
+    private final class Findings implements Verification.Listener {
+        private final ArrayNode ranges = Json.array();
+
+        @Override
+        public void rangeDiffers(JsonNode range, String line) {
+            if (isJson()) {
+                ranges.add(range);
+            } else {
+                System.out.println(line);
+            }
+        }
+
+        @Override
+        public void snapshotDiffers(String line) {
+            if (!isJson()) {
+                System.out.println(line);
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.importer;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
@@ -21,7 +21,9 @@ import org.jspecify.annotations.Nullable;
 
 /// Opens the image of `volume create --from`, and rejects a file that would copy without an error but is not the
 /// disk: an archive, or an image whose end is missing.
-final class ImportSource {
+///
+/// @hidden
+public final class ImportSource {
     /// The remedy for an image that is incomplete or damaged.
     static final String COPY_AGAIN = "download or copy it again, and compare its checksum";
 
@@ -56,7 +58,7 @@ final class ImportSource {
     ///
     /// @param format null to detect it; `raw` accepts any content
     /// @throws IllegalArgumentException if the name or the format is invalid
-    static OpenImage open(String name, @Nullable String format) throws IOException {
+    public static OpenImage open(String name, @Nullable String format) throws IOException {
         try {
             OpenImage image = OpenImage.open(
                     new ImageSpec(name, format, false),

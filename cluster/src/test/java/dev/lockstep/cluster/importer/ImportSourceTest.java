@@ -1,4 +1,4 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.importer;
 
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;

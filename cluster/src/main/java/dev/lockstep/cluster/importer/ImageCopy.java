@@ -1,6 +1,7 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.importer;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.graph.Gate;
@@ -12,7 +13,9 @@ import java.time.Duration;
 import java.util.function.Consumer;
 
 /// Copies an image into a new volume.
-final class ImageCopy {
+///
+/// @hidden
+public final class ImageCopy {
     private static final Duration PROGRESS_INTERVAL = Duration.ofSeconds(1);
 
     private ImageCopy() {}
@@ -21,7 +24,7 @@ final class ImageCopy {
     ///
     /// @param description the source, for messages
     /// @param progress receives a line each second, on another thread
-    static void run(Gate source, String description, NbdUri export, Consumer<String> progress)
+    public static void run(Gate source, String description, NbdUri export, Consumer<String> progress)
             throws IOException, InterruptedException {
         try (RemoteDevice target = RemoteDevice.open(RemoteOptions.of(export))) {
             DeviceCopy copy =
@@ -52,7 +55,7 @@ final class ImageCopy {
         try {
             while (true) {
                 Thread.sleep(PROGRESS_INTERVAL);
-                progress.accept("copied " + StatusText.percent(copy.doneBytes(), totalBytes));
+                progress.accept("copied " + Units.percent(copy.doneBytes(), totalBytes));
             }
         } catch (InterruptedException _) {
             // The copy has ended.

@@ -1,4 +1,4 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.importer;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 

@@ -1,4 +1,4 @@
 @NullMarked
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.importer;
 
 import org.jspecify.annotations.NullMarked;

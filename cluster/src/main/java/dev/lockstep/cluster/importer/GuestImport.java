@@ -1,19 +1,24 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.importer;
 
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.DomainDisk;
 import dev.lockstep.cluster.guest.DomainXml;
 import dev.lockstep.cluster.guest.FirmwareVolumes;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
+import java.nio.channels.FileChannel;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -31,14 +36,11 @@ import java.util.stream.Collectors;
 /// The domain works after every step. libvirt switches each disk of an instance together with its definition. All
 /// else takes effect with the new definition, in one step. Until a volume is in use, the domain's metadata lists it,
 /// so that the next import can delete it.
-final class GuestImport {
+///
+/// @hidden
+public final class GuestImport {
     private static final Duration POLL_INTERVAL = Duration.ofMillis(500);
     private static final Duration DELETE_TIMEOUT = Duration.ofSeconds(10);
-
-    /// Stores the new definition.
-    interface Commit {
-        JsonNode run(String xml) throws IOException, InterruptedException;
-    }
 
     private final ClusterClient client;
     private final Virsh virsh;
@@ -54,20 +56,44 @@ final class GuestImport {
     private final List<String> originals = new ArrayList<>();
     private String prefix = "";
 
-    /// @param replicas 0 for the default
-    GuestImport(ClusterClient client, Virsh virsh, int replicas, Consumer<String> progress) {
+    private GuestImport(ClusterClient client, Virsh virsh, int replicas, Consumer<String> progress) {
         this.client = client;
         this.virsh = virsh;
         this.replicas = replicas;
         this.progress = progress;
     }
 
-    /// Returns the result of `commit`.
-    JsonNode run(boolean vhostUser, Commit commit) throws IOException, InterruptedException {
+    /// Imports a domain of this host, and returns the guest's status. Needs root.
+    ///
+    /// @param request the arguments of `guest-add`
+    /// @param replicas the number of copies of each new volume; 0 for the default
+    public static JsonNode run(
+            ClusterClient client, ObjectNode request, int replicas, boolean vhostUser, Consumer<String> progress)
+            throws IOException, InterruptedException {
+        ObjectNode check = request.deepCopy().put("vhost-user", vhostUser);
+        JsonNode domain = client.execute("guest-import-check", check.without("timeout"));
+        Virsh virsh = new Virsh(
+                domain.path("uuid").asText(), Path.of(domain.path("socket").asText()));
+        Path lock = Path.of("/run/lockstep-import-%s.lock".formatted(virsh.uuid()));
+        try (FileChannel file = FileChannel.open(lock, StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
+            if (file.tryLock() == null) {
+                throw new IOException("another import of it is running");
+            }
+            return new GuestImport(client, virsh, replicas, progress).runLocked(request, vhostUser);
+        } catch (IOException e) {
+            throw new IOException(
+                    "cannot import the guest %s: %s"
+                            .formatted(Names.quote(request.path("name").asText()), e.getMessage()),
+                    e);
+        }
+    }
+
+    private JsonNode runLocked(ObjectNode request, boolean vhostUser) throws IOException, InterruptedException {
         removeUnused();
         try {
             String xml = copy(vhostUser);
-            JsonNode status = commit.run(xml);
+            JsonNode status = client.execute(
+                    "guest-add", request.deepCopy().put("start", false).put("xml", xml));
             if (!originals.isEmpty()) {
                 progress.accept("these originals are kept, and are no longer updated: " + String.join(", ", originals));
             }
@@ -230,9 +256,7 @@ final class GuestImport {
             while (!isMirrorReady(target, volume)) {
                 String job = virsh.run("blockjob", target, "--raw");
                 progress.accept("%s: copied %s"
-                        .formatted(
-                                target,
-                                StatusText.percent(Virsh.number(job, "cur"), Math.max(1, Virsh.number(job, "end")))));
+                        .formatted(target, Units.percent(Virsh.number(job, "cur"), Virsh.number(job, "end"))));
                 Thread.sleep(POLL_INTERVAL);
             }
             String _ = virsh.run("blockjob", target, "--pivot");
