@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.guest;
 
+import dev.lockstep.cluster.loop.Backoff;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Objects;
@@ -15,14 +16,18 @@ final class PacedTask {
         boolean run() throws IOException, InterruptedException;
     }
 
-    private record Pause(Object key, long untilNanos, long nanos, String error) {}
+    private record Pause(Object key, long untilNanos, String error) {}
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
-    private static final long FIRST_NANOS = Duration.ofSeconds(1).toNanos();
-    private static final long LONGEST_NANOS = Duration.ofSeconds(16).toNanos();
+    private static final Duration PAUSE_MIN = Duration.ofSeconds(1);
+    private static final Duration PAUSE_MAX = Duration.ofSeconds(16);
 
     private final String subject;
     private final Runnable ended;
+
+    /// Used only by the thread of the running work.
+    private final Backoff backoff = new Backoff(PAUSE_MIN, PAUSE_MAX);
+
     private @Nullable Thread thread;
     private volatile boolean busy;
     private volatile @Nullable Pause pause;
@@ -66,12 +71,15 @@ final class PacedTask {
     private void pause(Object key, String error) {
         long now = System.nanoTime();
         Pause last = pause;
-        Pause recent = last != null && last.key().equals(key) && now - last.untilNanos() < LONGEST_NANOS ? last : null;
+        Pause recent =
+                last != null && last.key().equals(key) && now - last.untilNanos() < PAUSE_MAX.toNanos() ? last : null;
         if (!error.isEmpty() && (recent == null || !recent.error().equals(error))) {
             LOG.warn("{}: {}", subject, error);
         }
-        long nanos = recent == null ? FIRST_NANOS : Math.min(2 * recent.nanos(), LONGEST_NANOS);
-        pause = new Pause(key, now + nanos, nanos, error);
+        if (recent == null) {
+            backoff.reset();
+        }
+        pause = new Pause(key, now + backoff.next().toNanos(), error);
     }
 
     boolean isBusy() {

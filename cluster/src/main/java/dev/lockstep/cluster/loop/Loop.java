@@ -3,7 +3,7 @@ package dev.lockstep.cluster.loop;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collection;
-import java.util.Collections;
+
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
@@ -47,17 +47,16 @@ public final class Loop implements AutoCloseable {
     }
 
     private void run(String name, Task task) {
-        Duration retry = RETRY_MIN;
+        Backoff backoff = new Backoff(RETRY_MIN, RETRY_MAX);
         try {
             while (!stopped) {
                 Duration delay;
                 try {
                     delay = task.run();
                     fault = null;
-                    retry = RETRY_MIN;
+                    backoff.reset();
                 } catch (IOException | RuntimeException e) {
-                    delay = retry;
-                    retry = Collections.min(List.of(retry.multipliedBy(2), RETRY_MAX));
+                    delay = backoff.next();
                     report(name, e, delay.equals(RETRY_MAX));
                 }
                 if (wakeUps.tryAcquire(delay.toNanos(), TimeUnit.NANOSECONDS)) {

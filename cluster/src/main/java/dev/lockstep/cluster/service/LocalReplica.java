@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.loop.Backoff;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
@@ -34,10 +35,8 @@ import org.slf4j.LoggerFactory;
 ///
 /// [#failure], [#damage] and [#report] may be called from any thread, and the rest only by the volume's worker.
 final class LocalReplica {
-    /// A failed replica is restarted after as long as it had been failing, but no later than this.
-    private static final long RESTART_NANOS_MAX = TimeUnit.SECONDS.toNanos(30);
-
-    private static final long RESTART_NANOS_MIN = TimeUnit.SECONDS.toNanos(2);
+    private static final Duration RESTART_MIN = Duration.ofSeconds(2);
+    private static final Duration RESTART_MAX = Duration.ofSeconds(30);
     private static final long START_NANOS_MAX = TimeUnit.SECONDS.toNanos(30);
     private static final long IMAGE_CHECK_NANOS = TimeUnit.SECONDS.toNanos(10);
     private static final String NO_SPACE =
@@ -59,7 +58,12 @@ final class LocalReplica {
     /// The [System#nanoTime] of the first failure since the replica was last in sync.
     private OptionalLong failingSince = OptionalLong.empty();
 
-    private long failedNanos;
+    /// Grows with each failure since the replica was last in sync.
+    private final Backoff restarts = new Backoff(RESTART_MIN, RESTART_MAX);
+
+    /// The [System#nanoTime] at which a failed replica is restarted.
+    private long restartNanos;
+
     private long checkedNanos;
 
     LocalReplica(String name, LocalHost host, NodeHost nodes, Peers peers, LocalClones clones) {
@@ -113,7 +117,7 @@ final class LocalReplica {
         try {
             if (failure == null && started) {
                 check(volume, now);
-            } else if (failure == null || now - failedNanos >= restartNanos()) {
+            } else if (failure == null || now - restartNanos >= 0) {
                 // A start on a hung disk does not return.
                 host.setFailing(volume.id(), failingSince.orElse(now + START_NANOS_MAX));
                 start(volume, members);
@@ -123,7 +127,7 @@ final class LocalReplica {
                 LOG.error("{}: the replica has failed: {}", name, e.getMessage());
             }
             failure = String.valueOf(e.getMessage());
-            failedNanos = now;
+            restartNanos = now + restarts.next().toNanos();
         }
         if (failure() == null) {
             host.clearFailing(volume.id());
@@ -132,10 +136,6 @@ final class LocalReplica {
             host.setFailing(volume.id(), failingSince.getAsLong());
         }
         return nodes.replica(name).filter(_ -> failure == null);
-    }
-
-    private long restartNanos() {
-        return Math.clamp(failedNanos - failingSince.orElse(failedNanos), RESTART_NANOS_MIN, RESTART_NANOS_MAX);
     }
 
     private void start(VolumeRecord volume, List<Member> members) throws IOException, InterruptedException {
@@ -187,6 +187,7 @@ final class LocalReplica {
         }
         if (status.state() == State.RUNNING) {
             failingSince = OptionalLong.empty();
+            restarts.reset();
             Optional.ofNullable(kept).ifPresent(Reserve::reset);
             // Only while other copies are in sync: an open image that was deleted can still be the source of a rebuild.
             if (now - checkedNanos >= IMAGE_CHECK_NANOS
@@ -220,6 +221,7 @@ final class LocalReplica {
         failure = null;
         reserve = null;
         failingSince = OptionalLong.empty();
+        restarts.reset();
         host.clearFailing(volume.id());
     }
 

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.loop;
+
+import org.jspecify.annotations.NullMarked;
