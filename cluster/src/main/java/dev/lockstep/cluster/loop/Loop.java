@@ -3,7 +3,6 @@ package dev.lockstep.cluster.loop;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collection;
-
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Semaphore;
@@ -33,7 +32,7 @@ public final class Loop implements AutoCloseable {
     private final Semaphore wakeUps = new Semaphore(0);
     private final Thread thread;
     private volatile boolean stopped;
-    private volatile @Nullable String fault;
+    private volatile @Nullable Exception failure;
 
     /// Creates a loop that does not run yet.
     ///
@@ -53,7 +52,7 @@ public final class Loop implements AutoCloseable {
                 Duration delay;
                 try {
                     delay = task.run();
-                    fault = null;
+                    failure = null;
                     backoff.reset();
                 } catch (IOException | RuntimeException e) {
                     delay = backoff.next();
@@ -69,19 +68,33 @@ public final class Loop implements AutoCloseable {
     }
 
     /// A failure that the quick retries overcome is normal, as while another host starts its replica.
-    private void report(String name, Exception failure, boolean lasting) {
-        String message = Objects.requireNonNullElse(failure.getMessage(), failure.toString());
-        if (!lasting || stopped || message.equals(fault)) {
-            LOG.debug("{}: {}", name, message);
-            return;
+    private void report(String name, Exception thrown, boolean lasting) {
+        String message = describe(thrown);
+        boolean isNew = !message.equals(fault());
+        if (lasting && !stopped) {
+            failure = thrown;
+            if (isNew) {
+                LOG.warn("{}: {}", name, message, thrown instanceof IOException ? null : thrown);
+                return;
+            }
         }
-        fault = message;
-        LOG.warn("{}: {}", name, message, failure instanceof IOException ? null : failure);
+        LOG.debug("{}: {}", name, message);
+    }
+
+    /// Returns the text of a task's failure.
+    public static String describe(Exception failure) {
+        return Objects.requireNonNullElse(failure.getMessage(), failure.toString());
+    }
+
+    /// Returns the exception with which the task keeps failing; null if it does not.
+    public @Nullable Exception failure() {
+        return failure;
     }
 
     /// Returns why the task keeps failing; null if it does not.
     public @Nullable String fault() {
-        return fault;
+        Exception last = failure;
+        return last == null ? null : describe(last);
     }
 
     /// Runs the task soon, or once more if it is running.

@@ -69,11 +69,33 @@ record HostReport(
     /// @param failure why its replica does not run; null if it does, or there is none
     /// @param obstacle why the next step keeps failing; null if it does not
     /// @param node null unless a replica is running and has a membership record
+    /// @param rejectedSizeBytes the size to which the volume cannot grow, if that is the obstacle, and otherwise 0;
+    ///     null from a host of release ab7866c3
     record VolumeReport(
             int clients,
             @Nullable String failure,
             @Nullable String obstacle,
-            @Nullable NodeReport node) {}
+            @Nullable NodeReport node,
+            @Nullable Long rejectedSizeBytes) {
+        VolumeReport(int clients, @Nullable String failure, @Nullable String obstacle, @Nullable NodeReport node) {
+            this(clients, failure, obstacle, node, 0L);
+        }
+
+        private boolean rejects(long sizeBytes) {
+            return rejectedSizeBytes == null
+                    ? obstacle != null && obstacle.startsWith(SizeRejectedException.PREFIX)
+                    : rejectedSizeBytes == sizeBytes;
+        }
+    }
+
+    /// Returns why a volume cannot grow to a size; empty if no host has rejected that size.
+    static Optional<String> sizeRejection(Map<String, HostReport> reports, String volumeId, long sizeBytes) {
+        return reports.entrySet().stream()
+                .flatMap(host -> Stream.ofNullable(host.getValue().volumes().get(volumeId))
+                        .filter(volume -> volume.rejects(sizeBytes))
+                        .map(volume -> "on %s: %s".formatted(host.getKey(), volume.obstacle())))
+                .findFirst();
+    }
 
     /// A running replica.
     ///

@@ -36,7 +36,6 @@ final class VolumeCommands {
     private static final Duration RESIZE_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration VERIFY_TIMEOUT = Duration.ofMinutes(2);
     private static final Duration SWITCHOVER_TIMEOUT = Duration.ofSeconds(2);
-    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 
     /// How long a delete waits for clients that are just disconnecting.
     private static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(1);
@@ -115,12 +114,14 @@ final class VolumeCommands {
     private final Scrubber scrubber;
     private final Peers peers;
     private final VolumeCreation creation;
+    private final VolumeObserver observer;
 
     VolumeCommands(LocalHost host, Scrubber scrubber, Peers peers, VolumeCreation creation) {
         this.host = host;
         this.scrubber = scrubber;
         this.peers = peers;
         this.creation = creation;
+        this.observer = new VolumeObserver(host, peers);
     }
 
     List<Command<?>> commands() {
@@ -183,11 +184,7 @@ final class VolumeCommands {
     }
 
     private VolumeStatus status(ClusterView view, String name) throws IOException {
-        VolumeRecord volume = find(view, name);
-        Map<String, HostReport> reports = peers.reports(view, volume);
-        return new StatusBuilder(
-                        host.withNewestRecords(view), reports, host.config().export())
-                .volume(volume);
+        return observer.observe(view, name).status();
     }
 
     static VolumeRecord find(ClusterView view, String name) throws IOException {
@@ -286,17 +283,18 @@ final class VolumeCommands {
             }
             return grown;
         });
-        VolumeStatus after = poll(
+        VolumeObserver.Observation last = observer.await(
                 request.name(),
-                it -> it.sizeBytes() >= request.size()
-                        ? it.inSync() >= before.inSync()
-                        : refusal(it).isPresent(),
+                it -> it.status().sizeBytes() >= request.size()
+                        ? it.status().inSync() >= before.inSync()
+                        : it.rejection(request.size()).isPresent(),
                 RESIZE_TIMEOUT);
+        VolumeStatus after = last.status();
         if (after.sizeBytes() >= request.size() && after.primary() != null) {
             peers.awaitServing(request.name(), after.id(), request.size());
             return;
         }
-        Optional<String> refusal = refusal(after);
+        Optional<String> refusal = last.rejection(request.size());
         if (refusal.isEmpty() || after.primary() == null) {
             throw new IOException(
                     "it has not grown yet, and the cluster keeps trying; " + String.join("; ", after.notes()));
@@ -310,22 +308,10 @@ final class VolumeCommands {
         throw new IOException(refusal.get() + "; the volume keeps its size");
     }
 
-    private static Optional<String> refusal(VolumeStatus status) {
-        return status.notes().stream()
-                .filter(note -> note.contains(VolumeWorker.CANNOT_GROW))
-                .findFirst();
-    }
-
     /// Returns the first status that satisfies a condition, or else the last one.
     private VolumeStatus poll(String name, Predicate<VolumeStatus> condition, Duration timeout)
             throws IOException, InterruptedException {
-        long deadline = System.nanoTime() + timeout.toNanos();
-        VolumeStatus status = status(host.store().view(), name);
-        while (!condition.test(status) && System.nanoTime() - deadline < 0) {
-            Thread.sleep(POLL_INTERVAL);
-            status = status(host.store().view(), name);
-        }
-        return status;
+        return observer.await(name, it -> condition.test(it.status()), timeout).status();
     }
 
     private void set(Settings request) throws IOException, InterruptedException {
@@ -368,7 +354,7 @@ final class VolumeCommands {
             VolumeRecord volume = findComplete(view, request.name());
             return VolumeSettings.of(view.catalog(), volume)
                     .withMove(request.from(), request.to())
-.withPlacedFor(
+                    .withPlacedFor(
                             view.membership(volume).flatMap(Locality::guestHost).orElse(""))
                     .addTo(new CatalogEdit().put(move(view, volume, request)), view.catalog(), volume);
         });

@@ -38,9 +38,6 @@ import org.slf4j.LoggerFactory;
 ///
 /// Its private methods run on the worker's own loop.
 final class VolumeWorker {
-    /// The start of the obstacle that a worker reports while its volume fails to grow.
-    static final String CANNOT_GROW = "the replica cannot grow: ";
-
     private static final Duration INTERVAL = Duration.ofSeconds(1);
 
     private static final Duration SETTLED_INTERVAL = Duration.ofSeconds(30);
@@ -122,16 +119,19 @@ final class VolumeWorker {
         if (volume == null || (clients == 0 && !volume.involves(host.name()))) {
             return Map.of();
         }
+        Exception failure = loop.failure();
         return Map.of(
                 volume.id(),
                 new HostReport.VolumeReport(
                         clients,
                         replica.failure(),
-                        Optional.ofNullable(loop.fault())
+                        Optional.ofNullable(failure)
+                                .map(Loop::describe)
                                 .or(() -> Optional.ofNullable(replica.damage()))
                                 .or(replica::cloneProgress)
                                 .orElse(null),
-                        replica.report().orElse(null)));
+                        replica.report().orElse(null),
+                        failure instanceof SizeRejectedException rejected ? rejected.sizeBytes() : 0L));
     }
 
     /// Whether this host serves the volume with an ID, with at least this size.
@@ -256,7 +256,7 @@ final class VolumeWorker {
                 try {
                     long _ = node.grow("", bytes);
                 } catch (IOException e) {
-                    throw new IOException(CANNOT_GROW + e.getMessage(), e);
+                    throw new SizeRejectedException(bytes, e);
                 }
             }
             case Step.AddMember(String other) -> {
