@@ -125,9 +125,14 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         return file.size();
     }
 
-    /// The space that the file takes on its file system, in bytes.
+    /// The space that the file takes on its file system, in bytes; -1 if the file system has failed.
     public long allocatedBytes() {
-        return closed.get() ? 0 : Posix.stat(file.fd()).allocated();
+        try {
+            return closed.get() ? 0 : Posix.stat(file.fd(), description).allocated();
+        } catch (BlockException _) {
+            // The disk's requests report the failure.
+            return -1;
+        }
     }
 
     @Override

@@ -24,7 +24,7 @@ final class FileOpener {
             throw cannotOpen(options, fd);
         }
         return closedOnFailure(fd, () -> {
-            Posix.Stat stat = Posix.stat(fd);
+            Posix.Stat stat = Posix.stat(fd, options.path().toString());
             checkType(options.path(), stat);
             checkProtection(fd, stat, options);
             FileLock lock = new FileLock(fd, stat.character() ? options.with(Locking.OFF) : options);
@@ -32,7 +32,7 @@ final class FileOpener {
             if (PageCache.evictsOnOpen()) {
                 PageCache.evict(fd, options.path().toString());
             }
-            OpenFile file = OpenFile.of(fd, options.cache().direct(), lock);
+            OpenFile file = OpenFile.of(fd, stat, options.cache().direct(), lock);
             if (file.length() < 0) {
                 throw new BlockException(
                         Errno.kind(file.length()),
@@ -72,7 +72,7 @@ final class FileOpener {
                         "cannot resize the RAM file %s to %d bytes: %s".formatted(name, length, Errno.text(result)));
             }
             FileOptions unlocked = FileOptions.of(Path.of(name)).with(Locking.OFF);
-            return OpenFile.of(fd, false, new FileLock(fd, unlocked));
+            return OpenFile.of(fd, Posix.stat(fd, name), false, new FileLock(fd, unlocked));
         });
     }
 

@@ -18,8 +18,7 @@ record OpenFile(
     /// The alignment for `O_DIRECT` if the kernel reports none. Sufficient for every drive.
     private static final int DIRECT_ALIGNMENT_FALLBACK = 4096;
 
-    static OpenFile of(int fd, boolean direct, FileLock lock) {
-        Posix.Stat stat = Posix.stat(fd);
+    static OpenFile of(int fd, Posix.Stat stat, boolean direct, FileLock lock) {
         long fileSystem = Posix.fileSystem(fd);
         return new OpenFile(
                 fd,

@@ -1,5 +1,6 @@
 package dev.lockstep.block.file;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.posix.Libc;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
@@ -212,15 +213,18 @@ final class Posix {
         return call(LSEEK, fd, offset, whence, 0, 0);
     }
 
-    /// Returns the status of an open descriptor.
-    static Stat stat(int fd) {
+    /// Returns the status of an open descriptor. It fails on a file system that has shut down after an error.
+    ///
+    /// @param name names the file in an error
+    static Stat stat(int fd, String name) throws BlockException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment out = arena.allocate(Stat.BYTES, Long.BYTES);
             long here = Libc.text(arena, "");
             int mask = STATX_BASIC_STATS | STATX_DIOALIGN;
             int result = intCall(STATX, fd, here, AT_EMPTY_PATH, mask, out.address());
             if (result < 0) {
-                throw new IllegalStateException("statx: " + Errno.text(result));
+                throw new BlockException(
+                        Errno.kind(result), "cannot read the attributes of %s: %s".formatted(name, Errno.text(result)));
             }
             return Stat.of(fields(out));
         }

@@ -116,6 +116,29 @@ class FileFaultTest {
         assertEquals(4096 + 512, Files.size(disk));
     }
 
+    /// Simulates XFS after a drive has failed, which rejects even `statx`. Only the first open succeeds.
+    @Test
+    void a_file_system_that_has_shut_down_gives_an_unknown_allocation_and_an_io_error() throws Exception {
+        Path shim = compile("""
+            #define _GNU_SOURCE
+            #include <dlfcn.h>
+            #include <errno.h>
+            int statx(int fd, char *path, int flags, unsigned mask, void *out) {
+                static int calls;
+                if ((mask & 0x2000) && calls++ > 0) { // STATX_DIOALIGN, which the JVM does not request
+                    errno = EIO;
+                    return -1;
+                }
+                int (*next)() = (int (*)()) dlsym(RTLD_NEXT, "statx");
+                return next(fd, path, flags, mask, out);
+            }
+            """);
+        Path disk = Files.write(directory.resolve("disk.raw"), new byte[MIB]);
+        assertEquals(
+                "-1\nIO cannot read the attributes of %s: Input/output error".formatted(disk),
+                runWith(shim, MeasureAndReopen.class, disk));
+    }
+
     /// The library makes every wait for a single request time out.
     @Test
     void a_slow_read_falls_back_to_the_slow_path() throws Exception {
@@ -233,6 +256,23 @@ class FileFaultTest {
                 gate.write(last, ByteBuffer.wrap(new byte[] {7}), WriteFlag.NONE);
                 System.out.printf(
                         "%d %d %d%n", device.capabilities().alignment(), gate.size(), DiskModel.read(gate, last, 1)[0]);
+            }
+        }
+    }
+
+    /// Runs in a separate process. Prints the file's allocation, and the error of a second open.
+    static final class MeasureAndReopen {
+        private MeasureAndReopen() {}
+
+        public static void main(String[] arguments) throws IOException {
+            FileOptions options = FileOptions.of(Path.of(arguments[0]));
+            try (FileDevice device = FileDevice.open(options)) {
+                System.out.println(device.allocatedBytes());
+            }
+            try {
+                FileDevice.open(options).close();
+            } catch (BlockException e) {
+                System.out.println(e.kind() + " " + e.getMessage());
             }
         }
     }

@@ -243,7 +243,11 @@ public final class DirectoryPool implements Pool {
         }
         try (FileDevice file =
                 FileDevice.open(FileOptions.of(image.get()).asReadOnly().with(FileOptions.Locking.OFF))) {
-            return file.allocatedBytes();
+            long bytes = file.allocatedBytes();
+            if (bytes < 0) {
+                throw new IOException("cannot measure %s: its file system has failed".formatted(image.get()));
+            }
+            return bytes;
         }
     }
 
