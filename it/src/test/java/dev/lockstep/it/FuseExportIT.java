@@ -87,6 +87,14 @@ class FuseExportIT {
                     shell("qemu-img map -f raw 'the file' | cut -c1-32"));
             shell("fallocate -l 8M 'the file' && cmp 'the file' model");
             assertEquals(8, allocatedMebibytes());
+            // The second truncation ends in the same sector as the first.
+            shell("""
+                set -e
+                for file in 'the file' model; do
+                  dd if=data of="$file" bs=4k count=1 conv=notrunc
+                  truncate -s 1000 "$file"; truncate -s 900 "$file"; truncate -s 64M "$file"
+                done
+                cmp 'the file' model""");
 
             String own = "{\"driver\": \"file\", \"node-name\": \"own\", \"filename\": \"the file\"}";
             assertTrue(monitor.executeFailing("blockdev-add", own).has("desc"));

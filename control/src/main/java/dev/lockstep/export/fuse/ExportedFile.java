@@ -178,8 +178,14 @@ final class ExportedFile {
         checkWritable();
         resizing.acquireUninterruptibly();
         try {
-            if (bytes != size()) {
+            long before = size();
+            if (bytes != before) {
                 resize(bytes);
+            }
+            // The rest of the last sector remains, and must read as zeroes, also when the file grows again.
+            long end = Math.min(before, roundUp(bytes));
+            if (bytes < end) {
+                disk.zero(bytes, end - bytes, WriteFlag.NONE);
             }
         } finally {
             resizing.release();
@@ -200,10 +206,14 @@ final class ExportedFile {
         }
     }
 
-    /// Rounds the size up, because files and image formats hold only whole sectors.
+    /// Rounds a size up, because files and image formats hold only whole sectors.
+    private static long roundUp(long bytes) {
+        return Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES;
+    }
+
     private void resize(long bytes) throws IOException {
         try {
-            space.resize(Math.ceilDiv(bytes, SECTOR_BYTES) * SECTOR_BYTES);
+            space.resize(roundUp(bytes));
         } catch (IOException e) {
             LOG.warn("cannot resize {} to {} bytes: {}", disk.description(), bytes, e.getMessage());
             throw e;
