@@ -49,11 +49,11 @@ import picocli.CommandLine.Spec;
         footer = {
             "",
             "Examples:",
-            "  lockstep demo                     demonstrate replication, a crash and a failover",
+            "  lockstep demo                     run a pair through a crash and a failover",
+            "  lockstep help cluster             how to run a cluster",
+            "  lockstep help colo                how to run a replicated pair",
             "  lockstep nbd -f raw -t disk.raw   serve a disk, as qemu-nbd does",
             "  lockstep copy nbd://a local.raw   copy a disk, as nbdcopy does",
-            "  lockstep help cluster             how to run a cluster of three or more hosts",
-            "  lockstep help colo                 how to run a replicated pair",
             "",
             "Errors are printed to standard error, and the exit status is then 1."
         })
@@ -72,27 +72,7 @@ public final class Main implements Callable<Integer> {
 
     private static final String VERBOSE = "--verbose";
 
-    /// The commands, in the order in which the help lists them.
-    private static final List<String> COMMANDS = List.of(
-            "nbd",
-            "info",
-            "copy",
-            "img",
-            "io",
-            "daemon",
-            "ctl",
-            "top",
-            "backup",
-            "cluster",
-            "volume",
-            "snapshot",
-            "guest",
-            "colo",
-            "vm",
-            "hub",
-            "agent",
-            "demo",
-            HELP);
+    private static final List<String> COMMANDS = CommandGroups.commands();
 
     /// The commands that replace tools of QEMU and libnbd.
     private static final List<String> DROP_IN_COMMANDS =
@@ -191,6 +171,9 @@ public final class Main implements Callable<Integer> {
                 .setExecutionExceptionHandler(Failure::ofRunning)
                 .setExecutionStrategy(Main::run);
         configure(commandLine);
+        if (!single) {
+            CommandGroups.install(commandLine);
+        }
         return commandLine;
     }
 

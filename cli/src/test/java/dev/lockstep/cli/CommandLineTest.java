@@ -56,6 +56,21 @@ class CommandLineTest {
     }
 
     @Test
+    void the_help_lists_each_command_once_under_its_task() {
+        CommandLine program = Main.commandLine();
+        String help = program.getUsageMessage(CommandLine.Help.Ansi.OFF);
+        assertTrue(help.contains("\nRun a cluster of three or more hosts:\n  cluster "), help);
+        for (String name : program.getSubcommands().keySet()) {
+            assertEquals(
+                    1,
+                    help.lines()
+                            .filter(line -> line.startsWith("  " + name + " "))
+                            .count(),
+                    name);
+        }
+    }
+
+    @Test
     void every_released_option_still_exists() throws IOException {
         List<CommandLine> commands = new ArrayList<>();
         collect(Main.commandLine(), commands);
