@@ -14,22 +14,18 @@ import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelInboundHandlerAdapter;
 import io.netty.channel.socket.ChannelInputShutdownEvent;
 import io.netty.handler.ssl.SslCloseCompletionEvent;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The transmission phase of one connection. Decodes requests, executes those that do not block, hands the others
-/// to virtual threads, and enforces the memory quota.
+/// to the [SlowPath], and enforces the memory quota.
 ///
 /// All methods run on the connection's event loop, except [#completed].
 public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         implements Receiver.Source, Outbox.Releases, Request.Owner, FairScheduler.Participant {
     /// The maximum number of socket reads in one tick, which matters only while a large payload arrives.
     private static final int READS_PER_TICK = 8;
-
-    /// How long a client that has ended the session may take to read its last replies.
-    private static final int LAST_REPLIES_TIMEOUT_SECONDS = 10;
 
     private final Client connection;
     private final Channel channel;
@@ -45,7 +41,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final AtomicLong serverBytes;
     private final FairScheduler scheduler;
 
-    private final RequestRules rules;
+    private final SlowPath slowPath;
+    private final Closing closing;
     private final RequestDecoder decoder;
 
     /// The current request, valid while `decoding`. It waits for its turn, its payload or the memory quota.
@@ -56,16 +53,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// The fault that is injected into the current request.
     private FaultSource.@Nullable Verdict verdict;
 
-    private final CompletedRequests finished = new CompletedRequests();
-    private final Runnable drain = this::drain;
-
-    private Phase phase = Phase.OPEN;
-
     /// The write whose payload is being read into its own buffer.
     private @Nullable Request incoming;
-
-    /// Requests on virtual threads.
-    private int inFlight;
 
     /// Nothing is decoded until [#takeTurn].
     private boolean waiting;
@@ -73,15 +62,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// The connection is already queued for its next turn.
     private boolean queued;
 
-    private boolean inputEnded;
-
-    private final Linger linger = new Linger();
-
     private boolean expectLargePayload;
     private int reads;
-
-    /// Null if each flush has a virtual thread.
-    private @Nullable BatchWorker<Request> flushes;
 
     /// The argument of [#pause], until it has run.
     private @Nullable Runnable whenPaused;
@@ -121,10 +103,12 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.outbox = new Outbox(channel, buffers, replies, agreed.export().statistics(), this);
         this.inline = new InlineIo(gate, replies, input, outbox, buffers, this);
         this.scheduler = buffers.scheduler;
-        this.rules = new RequestRules(agreed);
+        RequestRules rules = new RequestRules(agreed);
         this.decoder = new RequestDecoder(rules, outbox);
         this.header = decoder.header;
         this.allowance = new Allowance(serverBytes);
+        this.closing = new Closing(connection, channel, outbox);
+        this.slowPath = new SlowPath(channel, this, outbox, allowance, rules, closing);
         this.faults = faults;
         this.agreed = agreed;
         this.serverBytes = serverBytes;
@@ -134,7 +118,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     ///
     /// @hidden
     public void useFlushThread() {
-        flushes = new BatchWorker<>(Request::flushTogether);
+        slowPath.flushes = new BatchWorker<>(Request::flushTogether);
     }
 
     /// Stops decoding after the current request, and runs `paused` on the loop when all replies have been sent. It
@@ -151,8 +135,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// @hidden
     public TransmissionHandler successor() {
         TransmissionHandler next = new TransmissionHandler(connection, channel, agreed, gate, serverBytes, faults);
-        next.flushes = flushes;
-        next.inputEnded = inputEnded;
+        next.slowPath.flushes = slowPath.flushes;
+        next.closing.inputEnded = closing.inputEnded;
         next.input.takeOver(input);
         return next;
     }
@@ -182,7 +166,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             } else if (isReading()) {
                 decode(input.received(bytes));
             } else {
-                linger.ignored = true;
+                closing.inputIgnored();
             }
         } finally {
             bytes.release();
@@ -196,18 +180,18 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     @Override
     public void userEventTriggered(ChannelHandlerContext context, Object event) {
-        if (phase == Phase.ENDED) {
+        if (closing.phase() == Phase.ENDED) {
             if (event == ChannelInputShutdownEvent.INSTANCE) {
                 channel.close();
             }
         } else if (event == ChannelInputShutdownEvent.INSTANCE || event == SslCloseCompletionEvent.SUCCESS) {
-            inputEnded = true;
+            closing.inputEnded = true;
             if (!waiting) {
                 finish();
             }
         } else if (event == Client.Finish.INSTANCE) {
             if (isReading()) {
-                linger.interrupt(inFlight, System.nanoTime());
+                closing.interrupt();
             }
             finish();
             connection.read(true);
@@ -218,10 +202,10 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     @Override
     public void channelInactive(ChannelHandlerContext context) {
-        phase = Phase.CLOSED;
+        closing.socketClosed();
         dropInput();
         outbox.discard();
-        checkEnd();
+        closing.advance();
     }
 
     @Override
@@ -252,9 +236,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// Called on the request's thread.
     @Override
     public void completed(Request request) {
-        if (finished.push(request)) {
-            channel.eventLoop().execute(drain);
-        }
+        slowPath.completed(request);
     }
 
     @Override
@@ -289,7 +271,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         endTick();
         if (isReading() && !waiting) {
             connection.read(true);
-            if (inputEnded) {
+            if (closing.inputEnded) {
                 finish();
             }
         }
@@ -422,7 +404,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         }
         Request request = newRequest(cost);
         if (header.type != NbdProtocol.CMD_WRITE) {
-            start(request);
+            slowPath.start(request);
             return true;
         }
         incoming = request;
@@ -432,35 +414,14 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     private Request newRequest(long cost) {
         decoding = false;
-        ByteBuf buffer = allocate(Request.bufferBytes(header), cost);
+        ByteBuf buffer = slowPath.allocate(Request.bufferBytes(header), cost);
         return new Request(header, decoder.contexts, cost, verdict, buffer, this);
-    }
-
-    private @Nullable ByteBuf allocate(int bytes, long cost) {
-        if (bytes == 0) {
-            return null;
-        }
-        try {
-            return channel.alloc().directBuffer(bytes, bytes);
-        } catch (OutOfMemoryError e) {
-            allowance.release(cost);
-            throw e; // ends this connection only
-        }
     }
 
     private void payloadGrew(Request request) {
         if (!request.needsPayload()) {
             incoming = null;
-            start(request);
-        }
-    }
-
-    private void start(Request request) {
-        inFlight++;
-        if (flushes != null && request.type == NbdProtocol.CMD_FLUSH && request.verdict == null) {
-            flushes.submit(request);
-        } else {
-            Thread.startVirtualThread(request);
+            slowPath.start(request);
         }
     }
 
@@ -485,43 +446,8 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         }
     }
 
-    private void drain() {
-        Request request = finished.takeAll();
-        while (request != null) {
-            Request following = request.next;
-            request.next = null;
-            linger.answered(--inFlight);
-            if (request.hasResized()) {
-                rules.resized(request.offset);
-            }
-            if (phase == Phase.CLOSED) {
-                request.discard();
-                allowance.release(request.cost);
-            } else if (request.verdict == null) {
-                request.answer(outbox);
-            } else {
-                replyWithFault(request, request.verdict);
-            }
-            request = following;
-        }
-        outbox.flush();
-        checkEnd();
-    }
-
-    private void replyWithFault(Request request, FaultSource.Verdict fault) {
-        switch (fault.reply()) {
-            case DROPPED -> {
-                request.discard();
-                allowance.release(request.cost);
-                channel.close();
-            }
-            case TRUNCATED, CORRUPTED -> FaultyReply.send(channel.pipeline().context(this), outbox, request, fault);
-            case NORMAL, ERROR -> request.answer(outbox);
-        }
-    }
-
     private boolean isReading() {
-        return phase == Phase.OPEN;
+        return closing.phase() == Phase.OPEN;
     }
 
     /// Stops accepting requests.
@@ -529,11 +455,10 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     /// @return false, since nothing more is to be decoded
     private boolean finish() {
         if (isReading()) {
-            phase = Phase.FINISHING;
-            connection.read(false);
+            closing.begin();
             completeReply();
             dropInput();
-            checkEnd();
+            closing.advance();
         }
         return false;
     }
@@ -543,50 +468,20 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (decoding && header.type == NbdProtocol.CMD_READ) {
             long cost = Request.cost(header);
             allowance.hold(cost);
-            start(newRequest(cost));
+            slowPath.start(newRequest(cost));
         }
     }
 
     private void dropInput() {
-        linger.ignored |= decoding || incoming != null || input.kept() != null;
+        if (decoding || incoming != null || input.kept() != null) {
+            closing.inputIgnored();
+        }
         input.drop();
         inline.dropPayload();
         Request request = incoming;
         if (request != null) {
             incoming = null;
-            request.discard();
-            allowance.release(request.cost);
-        }
-    }
-
-    private void checkEnd() {
-        if (inFlight > 0) {
-            return;
-        }
-        if (phase == Phase.FINISHING) {
-            phase = Phase.LAST_REPLIES;
-            outbox.whenSent(this::hangUp);
-            channel.eventLoop().schedule(() -> channel.close(), LAST_REPLIES_TIMEOUT_SECONDS, TimeUnit.SECONDS);
-        } else if (phase == Phase.CLOSED) {
-            connection.ended();
-        }
-    }
-
-    /// A client that may still send must disconnect first ([Linger]), which it does when it finds the end of the
-    /// stream. A silent client is not waited for.
-    private void hangUp() {
-        if (linger.isNeeded() && !inputEnded && channel.isOpen()) {
-            phase = Phase.ENDED;
-            connection.endOutput();
-            channel.eventLoop().schedule(this::closeIfSilent, Linger.SECONDS, TimeUnit.SECONDS);
-        } else {
-            channel.close();
-        }
-    }
-
-    private void closeIfSilent() {
-        if (!linger.ignored) {
-            channel.close();
+            slowPath.discard(request);
         }
     }
 }

@@ -8,7 +8,7 @@
 /// executed in pieces as it arrives (`InlineIo`). For a file this can be zero-copy (`ZeroCopyReads`,
 /// `PayloadPipe`).
 /// 4. **Slow path.** Everything else becomes a `Request`, which runs as blocking code on its own virtual thread.
-/// Completed requests are pushed onto a lock-free stack, and the loop is woken once for all of them.
+/// Completed requests are pushed onto a lock-free stack, and the loop is woken once for all of them (`SlowPath`).
 /// 5. `Outbox` collects the small replies of a tick in one buffer and sends it with one system call. Large replies
 /// are sent from their own buffers.
 ///
@@ -19,7 +19,7 @@
 /// **Threads.** All state of a connection is confined to its event loop; only slow-path requests run elsewhere.
 ///
 /// **Closing.** After DISC, the end of the stream or a graceful close, the requests in flight complete and are
-/// answered. An invalid header or a payload of more than 32 MiB ends that connection immediately.
+/// answered (`Closing`). An invalid header or a payload of more than 32 MiB ends that connection immediately.
 @NullMarked
 package dev.lockstep.nbd.server.transmission;
 

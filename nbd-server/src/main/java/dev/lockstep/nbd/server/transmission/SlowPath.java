@@ -1,0 +1,111 @@
+package dev.lockstep.nbd.server.transmission;
+
+import dev.lockstep.block.file.BatchWorker;
+import dev.lockstep.nbd.NbdProtocol;
+import io.netty.buffer.ByteBuf;
+import io.netty.channel.Channel;
+import io.netty.channel.ChannelHandler;
+import org.jspecify.annotations.Nullable;
+
+/// Runs the requests of one connection that may block, and sends their replies.
+///
+/// All methods run on the connection's event loop, except [#completed].
+final class SlowPath {
+    private final Channel channel;
+    private final ChannelHandler handler;
+    private final Outbox outbox;
+    private final Allowance allowance;
+    private final RequestRules rules;
+    private final Closing closing;
+    private final CompletedRequests finished = new CompletedRequests();
+    private final Runnable drain = this::drain;
+
+    /// Executes the flushes; null if each has a virtual thread.
+    @Nullable
+    BatchWorker<Request> flushes;
+
+    /// @param handler the handler before which a faulty reply is altered
+    SlowPath(
+            Channel channel,
+            ChannelHandler handler,
+            Outbox outbox,
+            Allowance allowance,
+            RequestRules rules,
+            Closing closing) {
+        this.channel = channel;
+        this.handler = handler;
+        this.outbox = outbox;
+        this.allowance = allowance;
+        this.rules = rules;
+        this.closing = closing;
+    }
+
+    /// Returns the buffer of an admitted request; null for 0 bytes. A failure releases the request's cost.
+    @Nullable
+    ByteBuf allocate(int bytes, long cost) {
+        if (bytes == 0) {
+            return null;
+        }
+        try {
+            return channel.alloc().directBuffer(bytes, bytes);
+        } catch (OutOfMemoryError e) {
+            allowance.release(cost);
+            throw e; // ends this connection only
+        }
+    }
+
+    void start(Request request) {
+        closing.requestStarted();
+        if (flushes != null && request.type == NbdProtocol.CMD_FLUSH && request.verdict == null) {
+            flushes.submit(request);
+        } else {
+            Thread.startVirtualThread(request);
+        }
+    }
+
+    /// Queues a request for its reply. Called on the request's thread.
+    void completed(Request request) {
+        if (finished.push(request)) {
+            channel.eventLoop().execute(drain);
+        }
+    }
+
+    /// Releases the buffer and the cost of a request that gets no reply.
+    void discard(Request request) {
+        request.discard();
+        allowance.release(request.cost);
+    }
+
+    private void drain() {
+        Request request = finished.takeAll();
+        while (request != null) {
+            Request following = request.next;
+            request.next = null;
+            closing.requestCompleted();
+            if (request.hasResized()) {
+                rules.resized(request.offset);
+            }
+            if (closing.phase() == Phase.CLOSED) {
+                discard(request);
+            } else if (request.verdict == null) {
+                request.answer(outbox);
+            } else {
+                replyWithFault(request, request.verdict);
+            }
+            request = following;
+        }
+        outbox.flush();
+        closing.advance();
+    }
+
+    private void replyWithFault(Request request, FaultSource.Verdict fault) {
+        switch (fault.reply()) {
+            case DROPPED -> {
+                discard(request);
+                channel.close();
+            }
+            case TRUNCATED, CORRUPTED -> FaultyReply.send(channel.pipeline().context(handler), outbox, request, fault);
+            case NORMAL, ERROR -> request.answer(outbox);
+        }
+    }
+}
