@@ -338,7 +338,7 @@ public final class Hub implements AutoCloseable {
             String volume = name.substring(slash + 1, at < 0 ? name.length() : at);
             try {
                 return new Found(
-                        known(name.substring(0, slash)).export(volume, at < 0 ? null : name.substring(at + 1)));
+                        known(name.substring(0, slash)).exports().find(volume, at < 0 ? null : name.substring(at + 1)));
             } catch (IOException e) {
                 return new Refused(String.valueOf(e.getMessage()));
             }
@@ -357,7 +357,7 @@ public final class Hub implements AutoCloseable {
         @Override
         public List<Export> list() {
             List<Export> all = new ArrayList<>();
-            machines.values().forEach(machine -> all.addAll(machine.exports()));
+            machines.values().forEach(machine -> all.addAll(machine.exports().list()));
             return all;
         }
     }

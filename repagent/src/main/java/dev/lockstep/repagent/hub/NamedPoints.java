@@ -24,7 +24,7 @@ record NamedPoints(
 
     /// Creates a named recovery point and waits until it is stored.
     RecoveryPoint create(String mark, boolean quiesce) throws IOException, InterruptedException {
-        if (!Protocol.NAME.matcher(mark).matches() || mark.equals(ProtectedMachine.TEST)) {
+        if (!Protocol.NAME.matcher(mark).matches() || mark.equals(MachineExports.TEST)) {
             throw new IOException(
                     ("invalid recovery point name '%s': use 1 to 64 letters, digits, '.', '_' and '-'. The name "
                                     + "'test' is reserved")

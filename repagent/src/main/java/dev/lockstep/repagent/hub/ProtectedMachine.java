@@ -8,13 +8,11 @@ import dev.lockstep.repagent.Message;
 import dev.lockstep.repagent.MessageChannel;
 import dev.lockstep.repagent.Protocol;
 import dev.lockstep.repagent.hub.MachineRecord.Recovered;
-import dev.lockstep.repagent.hub.MachineRecord.Volume;
 import dev.lockstep.repagent.hub.ReplicationProgress.Disconnect;
 import java.io.Closeable;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.InstantSource;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.UUID;
@@ -25,7 +23,6 @@ import org.jspecify.annotations.Nullable;
 
 /// A machine on the hub: its replica, its agent's connection, and the operations of recovery and failback.
 final class ProtectedMachine implements Closeable {
-    static final String TEST = "test";
     private static final Duration LOCK_TIMEOUT = Duration.ofSeconds(5);
 
     /// The NBD clients of the hub.
@@ -337,52 +334,8 @@ final class ProtectedMachine implements Closeable {
         }
     }
 
-    /// Returns the export of a volume.
-    ///
-    /// @param when a time or name, `test`, or null for the recovered disk or else the newest recovery point
-    Export export(String volume, @Nullable String when) throws IOException {
-        int number =
-                disks.record().volumes().stream().map(Volume::name).toList().indexOf(volume);
-        if (number < 0) {
-            throw new IOException("%s has no volume '%s'".formatted(name, volume));
-        }
-        WritableClone clone = when == null ? recovered : when.equals(TEST) ? test : null;
-        if (clone != null) {
-            if (number >= clone.exports().size()) {
-                throw new IOException(
-                        "volume '%s' was added to %s after the recovery test started".formatted(volume, name));
-            }
-            return clone.exports().get(number);
-        }
-        if (when == null && disks.record().recovered() != null) {
-            throw new IOException("the failback of %s is completing. Try again in a few seconds".formatted(name));
-        }
-        if (TEST.equals(when)) {
-            throw new IOException(
-                    "no recovery test of %s is running. Start one with: lockstep hub test %s".formatted(name, name));
-        }
-        String title = "%s/%s%s".formatted(name, volume, when == null ? "" : "@" + when);
-        return views.get(
-                title,
-                clients,
-                () -> disks.replica().view(title, number, RecoveryPointSelector.find(journal(), when), false));
-    }
-
-    /// Returns the exports to list: the newest recovery point of each volume, and the writable disks.
-    List<Export> exports() {
-        List<Export> all = new ArrayList<>();
-        for (Volume volume : disks.record().volumes()) {
-            try {
-                all.add(export(volume.name(), null));
-            } catch (IOException _) {
-                // The volume has no recovery point yet.
-            }
-        }
-        WritableClone testClone = test;
-        if (testClone != null) {
-            all.addAll(testClone.exports());
-        }
-        return all;
+    MachineExports exports() {
+        return new MachineExports(name, disks, views, clients, test, recovered);
     }
 
     MachineStatus status() {
