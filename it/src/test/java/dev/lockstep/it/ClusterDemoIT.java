@@ -1,5 +1,7 @@
 package dev.lockstep.it;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
@@ -25,6 +27,14 @@ class ClusterDemoIT {
                 "done: no request failed")) {
             assertTrue(output.contains(expected), output);
         }
+        assertReadable(output);
+    }
+
+    /// Asserts that a demo names its temporary directory only once, and prints no byte counts.
+    static void assertReadable(String output) {
+        assertEquals(
+                1, output.lines().filter(line -> line.contains("lockstep-demo")).count(), output);
+        assertFalse(output.contains(" 0 bytes") || output.contains("33554432"), output);
     }
 
     @Test

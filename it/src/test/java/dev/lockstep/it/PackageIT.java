@@ -33,6 +33,7 @@ class PackageIT {
         }
         String demo = run("demo");
         assertTrue(demo.contains("no acknowledged write was lost"), demo);
+        ClusterDemoIT.assertReadable(demo);
         assertTrue(run("nbd", "--run", "readlink /proc/$PPID/exe", "null-co://").contains("runtime"));
         // A class that the runtime lacks is searched for in all jars, which slows start-up.
         assertFalse(Files.readString(directory.resolve("exceptions")).contains("ClassNotFoundException"));

@@ -67,13 +67,14 @@ final class FailoverCommand implements Callable<Integer> {
             return 0;
         }
         boolean latest = to == FailoverTo.LATEST || outcome.path("to").asText().equals("latest");
+        long dropped = outcome.path("droppedBytes").asLong();
         System.out.printf(
-                "failed over to the %s: %d bytes of the primary's writes are dropped%n",
+                "failed over to the %s%s%n",
                 latest ? "latest write" : "checkpoint",
-                outcome.path("droppedBytes").asLong());
+                dropped == 0 ? "" : ": %d bytes of the primary's writes are dropped".formatted(dropped));
         if (force) {
-            System.err.println("lockstep colo failover: the count excludes writes that never reached this node;"
-                    + " after --force, the peer may have such writes");
+            System.err.println(
+                    "lockstep colo failover: after --force, the peer may have writes that never reached this node");
         }
         long lastHeardMs = outcome.path("lastHeardMs").asLong(-1);
         if (lastHeardMs >= 0) {

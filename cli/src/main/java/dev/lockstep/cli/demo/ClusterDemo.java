@@ -25,7 +25,7 @@ import java.util.stream.Stream;
 /// Runs a cluster of four hosts through the loss of one under a client and through a revert, and verifies every byte.
 final class ClusterDemo {
     private static final List<String> HOSTS = List.of("alpha", "bravo", "charlie", "delta");
-    private static final int SIZE_BYTES = 32 << 20;
+    private static final int SIZE_MIB = 32;
     private static final int ETCD_PORT = 12_379;
     private static final Duration STATE_TIMEOUT = Duration.ofMinutes(2);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
@@ -48,6 +48,7 @@ final class ClusterDemo {
     }
 
     void run() throws IOException, InterruptedException {
+        stage.beginStep("Set up four hosts, each with its own directory and loopback address");
         startHosts();
         VolumeStatus volume;
         try (ClusterClient cluster = connect(HOSTS.getFirst())) {
@@ -59,11 +60,13 @@ final class ClusterDemo {
                                             .filter(ClusterStatus.HostStatus::online)
                                             .count()
                                     == HOSTS.size());
+            stage.beginStep("Create two volumes");
             stage.print("by default the cluster waits ten minutes for a host to return; shorten that");
             stage.run("cluster", "set", "--replace-after", "2");
-            stage.run("volume", "create", "vm1", Integer.toString(SIZE_BYTES));
-            stage.run("volume", "create", "vm2", Integer.toString(SIZE_BYTES), "--replicas", "2");
+            String _ = stage.runQuietly("volume", "create", "vm1", SIZE_MIB + "M");
+            String _ = stage.runQuietly("volume", "create", "vm2", SIZE_MIB + "M", "--replicas", "2");
             await(cluster, "both volumes are in sync", ClusterDemo::isSettled);
+            stage.run("volume", "list");
             volume = cluster.volume("vm1");
         }
         String victim = Objects.requireNonNull(volume.primary());
@@ -71,8 +74,9 @@ final class ClusterDemo {
                 .filter(host -> !hasReplica(volume, host))
                 .findFirst()
                 .orElseThrow();
+        stage.beginStep("Kill the host of vm1's primary while a client writes");
         use(spare);
-        byte[] model = new byte[SIZE_BYTES];
+        byte[] model = new byte[SIZE_MIB << 20];
         try (ClusterClient cluster = connect(spare);
                 DemoClient client = new DemoClient(cluster.volume("vm1").export(), model, new Random(SEED))) {
             stage.print(
@@ -88,10 +92,13 @@ final class ClusterDemo {
                             isSettled(status) && status.volumes().stream().noneMatch(each -> hasReplica(each, victim)));
             stage.print("the client is still connected: " + client.awaitProgress());
             client.finish();
-            stage.print("the client has read all %d bytes back, and they are correct".formatted(model.length));
+            stage.print("the client has read all %d MiB back, and they are correct".formatted(SIZE_MIB));
         }
+        stage.beginStep("Undo a mistake with a snapshot");
         revertMistake(spare, model);
-        stage.run("volume", "verify", "vm1");
+        stage.beginStep("Check the result");
+        String _ = stage.runQuietly("volume", "verify", "vm1");
+        stage.print("the replicas of vm1 are identical");
         stage.run("cluster", "status");
         stage.print(
                 "done: no request failed, no acknowledged write was lost, and every volume has all its replicas again");
@@ -104,7 +111,7 @@ final class ClusterDemo {
         }
         stage.run("snapshot", "create", "vm1@before");
         stage.print("a mistake overwrites the first 8 MiB of vm1");
-        stage.run("io", "-f", "raw", "-c", "write -P 0xff 0 8M", uri);
+        String _ = stage.runQuietly("io", "-f", "raw", "-c", "write -P 0xff 0 8M", uri);
         stage.run("snapshot", "list");
         stage.run("snapshot", "revert", "vm1@before");
         ByteBuffer found = ByteBuffer.allocate(model.length);
@@ -114,20 +121,20 @@ final class ClusterDemo {
         if (!Arrays.equals(model, found.array())) {
             throw new IOException("vm1 differs from its snapshot after the revert");
         }
-        stage.print("all %d bytes are as they were before the mistake".formatted(model.length));
+        stage.print("all %d MiB are as they were before the mistake".formatted(SIZE_MIB));
     }
 
     private void startHosts() throws IOException, InterruptedException {
         String first = HOSTS.getFirst();
         use(first);
-        String invitation = stage.run(
+        String invitation = stage.runQuietly(
                         "cluster", "init", "--name", first, "--etcd-hosts", address(first) + ":" + ETCD_PORT)
                 .lines()
                 .map(String::strip)
                 .filter(line -> line.startsWith("lockstep cluster join "))
                 .findFirst()
                 .orElseThrow();
-        stage.print("starting " + etcd);
+        stage.print("starting %s with the settings that `cluster init` has written".formatted(etcd));
         var _ = stage.launch(List.of(
                 "sh",
                 "-c",
@@ -144,7 +151,7 @@ final class ClusterDemo {
         }
         for (String host : HOSTS.subList(1, HOSTS.size())) {
             use(host);
-            stage.run(Stream.concat(
+            String _ = stage.runQuietly(Stream.concat(
                             Stream.of(invitation.split(" ", -1)).skip(1),
                             Stream.of("--name", host, "--address", address(host)))
                     .toArray(String[]::new));
@@ -190,7 +197,8 @@ final class ClusterDemo {
         while (true) {
             ClusterStatus status = cluster.status();
             for (VolumeStatus volume : status.volumes()) {
-                String line = StatusText.progress(volume);
+                // Without the percentage, a rebuild takes one line.
+                String line = StatusText.progress(volume).replaceAll(" \\d+ %", "");
                 if ((!volume.settled() || printed.containsKey(volume.name()))
                         && !line.equals(printed.put(volume.name(), line))) {
                     stage.print("  " + line);

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.demo;
 
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
@@ -8,7 +9,6 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
@@ -39,33 +39,39 @@ final class Demo {
     }
 
     void run() throws IOException, InterruptedException {
+        stage.beginStep("Start a pair");
         createDisks();
-        DemoStage.Started a = startNode("a", "b");
-        DemoStage.Started b = startNode("b", "a");
-        stage.print("a new pair has no primary, so promote a");
-        stage.run("colo", "failover", "--monitor", address("a.mon"));
+        writeConfig("a", "b");
+        writeConfig("b", "a");
+        stage.print("a.pair and b.pair configure the nodes a and b for synchronous replication");
+        DemoStage.Started a = startNode("a");
+        DemoStage.Started b = startNode("b");
+        stage.run("colo", "promote", "--config", config("a"));
         awaitRunning();
         stage.print("a is the primary, and b is in sync");
 
+        stage.beginStep("Kill the primary while a client writes");
         try (DemoClient client = new DemoClient(b.uri(), model, random)) {
-            stage.print("a client on b writes; b forwards its requests to a: " + client.awaitProgress());
-            stage.print(
-                    "$ kill -9 %d   # the primary crashes".formatted(a.server().pid()));
+            stage.print("a client writes on b, which forwards its requests to a: " + client.awaitProgress());
+            stage.print("$ kill -9 %d   # a crashes".formatted(a.server().pid()));
             a.server().kill();
-            stage.run("colo", "failover", "--monitor", address("b.mon"));
+            stage.run("colo", "failover", "--config", config("b"));
             stage.print("the client continues on the same connection: " + client.awaitProgress());
 
-            a = startNode("a", "b");
+            stage.beginStep("Restart a, and make it the primary again");
+            a = startNode("a");
             awaitRunning();
             stage.print("a is the secondary, and in sync again");
-            stage.run("colo", "switchover", "--monitor", address("b.mon"));
+            stage.run("colo", "switchover", "--config", config("b"));
             awaitRunning();
             stage.print("the client continues on the same connection: " + client.awaitProgress());
+
+            stage.beginStep("Verify every byte");
             client.finish();
-            stage.print("the client has read all %d bytes back, and they are correct".formatted(model.length));
+            stage.print("the client has read all %s back, and they are correct".formatted(size()));
         }
-        stage.run("colo", "status", "--monitor", address("a.mon"));
-        stage.print("$ kill %d %d".formatted(a.server().pid(), b.server().pid()));
+        stage.print("$ kill %d %d   # both nodes stop"
+                .formatted(a.server().pid(), b.server().pid()));
         a.server().terminate();
         b.server().terminate();
         verifyFile("a");
@@ -78,19 +84,41 @@ final class Demo {
         Arrays.fill(model, model.length / 3, 2 * (model.length / 3), (byte) 0);
         Files.write(stage.file("a.raw"), model);
         Files.write(stage.file("b.raw"), new byte[model.length]);
-        stage.print("two disks of %d bytes: %s contains data, %s is empty"
-                .formatted(model.length, stage.file("a.raw"), stage.file("b.raw")));
+        stage.print("two disks of %s: a.raw contains data, and b.raw is empty".formatted(size()));
     }
 
-    private DemoStage.Started startNode(String host, String peer) throws IOException, InterruptedException {
-        List<String> command = new ArrayList<>(List.of("colo", "node", "--name", "vm1", "--mode", "sync"));
-        command.addAll(List.of("--disk", stage.file(host + ".raw").toString(), "-f", "raw"));
-        command.addAll(List.of("--export", address(host + ".sock"), "--listen", address(host + ".repl")));
-        command.addAll(List.of("--monitor", address(host + ".mon")));
-        command.addAll(List.of("--peer", address(peer + ".repl"), "--peer-monitor", address(peer + ".mon")));
-        // Both nodes share this host with the commands that are starting.
-        command.addAll(List.of("--heartbeat-timeout", "10"));
-        return stage.start(command.toArray(String[]::new));
+    /// The heartbeat time-out is long because both nodes share this host with the commands that are starting.
+    private void writeConfig(String host, String peer) throws IOException {
+        Files.writeString(Path.of(config(host)), """
+                name = vm1
+                mode = sync
+                disk = "%s"
+                format = raw
+                export = "%s"
+                listen = "%s"
+                monitor = "%s"
+                peer = "%s"
+                peer-monitor = "%s"
+                heartbeat-timeout = 10
+                """.formatted(
+                        stage.file(host + ".raw"),
+                        address(host + ".sock"),
+                        address(host + ".repl"),
+                        address(host + ".mon"),
+                        address(peer + ".repl"),
+                        address(peer + ".mon")));
+    }
+
+    private DemoStage.Started startNode(String host) throws IOException, InterruptedException {
+        return stage.start("colo", "node", "--config", config(host));
+    }
+
+    private String config(String host) {
+        return stage.file(host + ".pair").toString();
+    }
+
+    private String size() {
+        return Sizes.human(model.length);
     }
 
     private String address(String socket) {
@@ -103,7 +131,7 @@ final class Demo {
         if (wrong >= 0) {
             throw new IOException("%s differs from what the client wrote at byte %d".formatted(disk, wrong));
         }
-        stage.print("all %d bytes of %s are correct".formatted(model.length, disk));
+        stage.print("all %s of %s are correct".formatted(size(), disk));
     }
 
     /// Waits until both nodes are in sync.

@@ -18,6 +18,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /// The demo's temporary directory, child processes and output. The directory and the processes are removed when
@@ -35,10 +36,12 @@ final class DemoStage implements AutoCloseable {
     private final List<Server> servers = new CopyOnWriteArrayList<>();
     private final Map<String, String> environment = new HashMap<>();
     private final Thread cleaner = Thread.ofPlatform().name("demo cleanup").unstarted(this::clean);
+    private int steps;
 
     DemoStage() throws IOException {
-        directory = Files.createTempDirectory("lockstep-demo");
+        directory = Files.createTempDirectory("lockstep-demo").toAbsolutePath();
         Runtime.getRuntime().addShutdownHook(cleaner);
+        System.out.printf("The demo runs in %s, and removes it at the end. Paths are relative to it.%n", directory);
     }
 
     /// A server process.
@@ -107,10 +110,15 @@ final class DemoStage implements AutoCloseable {
         return directory.resolve(name);
     }
 
-    /// Prints a line, prefixed with the elapsed time.
+    /// Begins a step of the demo with a heading.
+    void beginStep(String title) {
+        System.out.printf("%n%d. %s%n", ++steps, title);
+    }
+
+    /// Prints a line, prefixed with the elapsed time. Paths are shown relative to the demo's directory.
     void print(String text) {
         double seconds = (System.nanoTime() - startNanos) / NANOS_PER_SECOND;
-        System.out.printf("[%6.2f s] %s%n", seconds, text);
+        System.out.printf("[%6.2f s] %s%n", seconds, text.replace(directory + "/", ""));
     }
 
     /// Starts a server and waits until it is ready.
@@ -145,6 +153,13 @@ final class DemoStage implements AutoCloseable {
 
     /// Runs a command, which must succeed, and prints and returns its output.
     String run(String... arguments) throws IOException, InterruptedException {
+        String printed = runQuietly(arguments);
+        printed.lines().forEach(line -> print("  " + line));
+        return printed;
+    }
+
+    /// Runs a command, which must succeed, and returns its output without printing it.
+    String runQuietly(String... arguments) throws IOException, InterruptedException {
         printCommand(arguments);
         Path output = file("command.out");
         Process process = builder(command(arguments))
@@ -159,7 +174,7 @@ final class DemoStage implements AutoCloseable {
         if (process.exitValue() != 0) {
             throw new IOException(printed.strip());
         }
-        printed.lines().forEach(line -> print("  %s".formatted(line)));
+
         return printed;
     }
 
@@ -176,8 +191,12 @@ final class DemoStage implements AutoCloseable {
         clean();
     }
 
+    /// Prints a command as a user would type it, without the values of secrets.
     private void printCommand(String... arguments) {
-        print("$ ./lockstep %s".formatted(String.join(" ", arguments)));
+        String line = Stream.of(arguments)
+                .map(word -> word.contains(" ") || word.contains("?") ? "'" + word + "'" : word)
+                .collect(Collectors.joining(" "));
+        print("$ lockstep " + line.replaceAll("(--token|--key) \\S+", "$1 ..."));
     }
 
     /// Returns the command that starts Lockstep: the launcher, which uses a start-up cache for each subcommand, or

@@ -24,7 +24,7 @@ final class VmDemo {
     void run() throws IOException, InterruptedException {
         CountingGuest.writeDisk(disk("a"));
         Files.write(disk("b"), new byte[(int) Files.size(disk("a"))]);
-        stage.print("Two hosts, a and b, are simulated in %s.".formatted(stage.file("")));
+        stage.print("Two hosts, a and b, are simulated on this one.");
         stage.print("The guest counts, writes each count to its disk, and compares the disk with its memory.");
         DemoStage.Server first = start("a", "b");
         DemoStage.Server second = start("b", "a");
