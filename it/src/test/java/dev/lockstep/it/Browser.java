@@ -58,9 +58,13 @@ final class Browser implements AutoCloseable {
 
     Browser(Path directory) throws Exception {
         Path profile = directory.resolve("profile");
+        String[] command =
+                command(profile, "--remote-debugging-port=0", "--hide-scrollbars", "--disable-lcd-text", "about:blank");
+        // A killed browser leaves its temporary files behind.
         process = Peer.start(
                 directory.resolve("chromium.log"),
-                command(profile, "--remote-debugging-port=0", "--hide-scrollbars", "about:blank"));
+                Stream.concat(Stream.of("env", "TMPDIR=" + directory), Stream.of(command))
+                        .toArray(String[]::new));
         try {
             socket = connect(profile.resolve("DevToolsActivePort"));
             JsonNode target = call("Target.createTarget", Json.object().put("url", "about:blank"));

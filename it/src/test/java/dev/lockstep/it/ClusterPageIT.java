@@ -140,7 +140,8 @@ class ClusterPageIT {
                 alpha.verify("db", 0, false);
                 scheduleBackups(alpha);
                 checkViews(browser);
-                checkRatesElsewhere(cluster, url(http));
+                // On a busy machine, the rates of 10 s can be in another order.
+                await().atMost(TIMEOUT).untilAsserted(() -> checkRatesElsewhere(cluster, url(http)));
             }
             cluster.crash("charlie");
             checkLostHost(cluster, browser);
@@ -211,6 +212,10 @@ class ClusterPageIT {
                 status.matches("(?s)2 of 3 hosts online.*- warning: host charlie is offline[^\n]*\n"
                         + "  - 3 volumes are degraded \\(db, logs, web-root\\)\n.*"),
                 status);
+        assertEquals(
+                1,
+                status.lines().filter(it -> it.contains("snapshots with fewer")).count(),
+                status);
         assertFalse(status.contains("volume db: "), status);
     }
 
@@ -248,7 +253,8 @@ class ClusterPageIT {
     @Test
     void the_pictures_show_a_cluster_that_has_lost_a_host_under_load() throws Exception {
         Path pictures = Boolean.getBoolean("lockstep.write") ? Lockstep.ROOT.resolve("docs") : TARGET;
-        try (TestCluster cluster = new TestCluster(directory);
+        try (Browser browser = new Browser(directory);
+                TestCluster cluster = new TestCluster(directory);
                 Load load = new Load()) {
             for (String host : List.of("alpha", "bravo", "charlie", "delta")) {
                 cluster.join(cluster.configure(host, 500 * GIB, "key", cluster.etcd.arbiterOptions()));
@@ -258,11 +264,6 @@ class ClusterPageIT {
             for (String name : names) {
                 alpha.create(name, (name.startsWith("web") ? 10 : 5L * name.length()) * GIB, 3);
             }
-            load.add(cluster.open("alpha", "postgres"), 8 << 10, 400, 0.35);
-            load.add(cluster.open("bravo", "mail"), 16 << 10, 80, 0.3);
-            load.add(cluster.open("charlie", "git"), 128 << 10, 30, 0.2);
-            load.add(cluster.open("bravo", "web-1"), 32 << 10, 60, 0.05);
-            load.add(cluster.open("charlie", "web-2"), 32 << 10, 50, 0.05);
             TestSnapshots.on(cluster, "alpha").create("postgres@before-upgrade");
             scheduleBackups(alpha);
             for (String name : names) {
@@ -271,16 +272,22 @@ class ClusterPageIT {
                     step = alpha.verify(name, step.path("endBytes").asLong(), false);
                 }
             }
-            awaitPoints(alpha, 35);
+            load.add(cluster.open("alpha", "postgres"), 8 << 10, 400, 0.35);
+            load.add(cluster.open("bravo", "mail"), 16 << 10, 80, 0.3);
+            load.add(cluster.open("charlie", "git"), 128 << 10, 30, 0.2);
+            load.add(cluster.open("bravo", "web-1"), 32 << 10, 60, 0.05);
+            load.add(cluster.open("charlie", "web-2"), 32 << 10, 50, 0.05);
+            awaitPoints(alpha, 40);
             cluster.crash("delta");
-            awaitPoints(alpha, 45);
-            try (Browser browser = new Browser(directory);
-                    MetricsServer http = serve(alpha::execute)) {
+            awaitPoints(alpha, 50);
+            // The manual shows a short path instead of the temporary one.
+            try (MetricsServer http = serve((command, arguments) ->
+                    Json.parse(Json.text(alpha.execute(command, arguments)).replace(directory.toString(), "/srv")))) {
                 browser.open(url(http) + "#sort=IOPS");
                 browser.awaitMatches("#cluster", "Host delta is offline", "without the clients on delta");
                 browser.screenshot(pictures.resolve("cluster-page.png"), 2000);
                 browser.click("postgres");
-                browser.awaitMatches(".details", "before-upgrade", "without the clients on delta");
+                browser.awaitMatches(".details", "Snapshots 2", "without the clients on delta");
                 browser.screenshot(pictures.resolve("volume-page.png"), 2000);
             }
         }

@@ -120,7 +120,8 @@ final class ProblemGroups {
                 .sorted()
                 .toList();
         List<String> details = new ArrayList<>();
-        if (byText.size() > VARIANTS_MAX && names.size() > 1) {
+        // The notes on missing copies differ only in the names of the snapshots.
+        if ((byText.size() > VARIANTS_MAX || symptom == Symptom.SNAPSHOT_COPIES) && names.size() > 1) {
             var first = byText.entrySet().iterator().next();
             details.add("for example %s: %s".formatted(first.getValue().getFirst(), first.getKey()));
         } else {

@@ -344,11 +344,9 @@ final class StatusBuilder {
                 .forEach(reason -> notes.add(new Note(Symptom.REPLICA, "on %s: %s".formatted(host, reason), host))));
         LinkWatch.note(view, links, volume).map(Symptom.STRANDED::note).ifPresent(notes::add);
         ReplicaSpace.volumeNote(volume, reports).map(Symptom.NO_SPACE::note).ifPresent(notes::add);
-        List<String> ofSnapshots = snapshots.notes(volume);
-        for (int index = 0; index < ofSnapshots.size(); index++) {
-            // If copies are missing, the first note is about them.
-            boolean ofCopies = index == 0 && !snapshots.lacking(volume).isEmpty();
-            notes.add((ofCopies ? Symptom.SNAPSHOT_COPIES : Symptom.SNAPSHOTS).note(ofSnapshots.get(index)));
+        for (String text : snapshots.notes(volume)) {
+            boolean ofCopies = snapshots.noteOnMissingCopies(volume).equals(Optional.of(text));
+            notes.add((ofCopies ? Symptom.SNAPSHOT_COPIES : Symptom.SNAPSHOTS).note(text));
         }
         if (view.isCurrent()
                 && volume.origin() == null

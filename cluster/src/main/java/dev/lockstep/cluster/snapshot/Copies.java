@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.snapshot;
 
-import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
 import java.time.temporal.ChronoUnit;
@@ -111,19 +111,26 @@ public record Copies(ClusterView view, Map<String, Map<String, Holdings>> report
         }
     }
 
-    /// Returns what needs attention about the snapshots of a volume, one message each.
-    public List<String> notes(VolumeRecord volume) {
-        List<String> notes = new ArrayList<>();
-        List<Snapshot> absent = fewerThan(1, volume, _ -> true);
+    /// Returns the note on the snapshots of a volume that have copies, but too few.
+    public Optional<String> noteOnMissingCopies(VolumeRecord volume) {
         // The replica that rebalancing moves keeps its snapshots until the new one has them.
         List<Snapshot> lacking = new ArrayList<>(
                 RebalanceMove.concerns(view.catalog(), volume)
                         ? fewerThan(volume.replicas(), volume, volume::involves)
                         : lacking(volume));
-        lacking.removeAll(absent);
         if (!lacking.isEmpty()) {
-            notes.add("snapshots with fewer than %d copies: %s".formatted(volume.replicas(), names(lacking)));
+            lacking.removeAll(fewerThan(1, volume, _ -> true));
         }
+        return lacking.isEmpty()
+                ? Optional.empty()
+                : Optional.of("snapshots with fewer than %d copies: %s".formatted(volume.replicas(), names(lacking)));
+    }
+
+    /// Returns what needs attention about the snapshots of a volume, one message each.
+    public List<String> notes(VolumeRecord volume) {
+        List<String> notes = new ArrayList<>();
+        noteOnMissingCopies(volume).ifPresent(notes::add);
+        List<Snapshot> absent = fewerThan(1, volume, _ -> true);
         if (!absent.isEmpty()) {
             notes.add((areAllKnown(volume)
                             ? "every copy of %s is lost or damaged; run `lockstep snapshot delete`, for the newest first, which may repair older ones"

@@ -30,7 +30,7 @@ export function sum(points) {
 function scale(highest, {least, base}) {
   const value = Math.max(least, highest);
   const unit = base ** Math.floor(Math.log(value) / Math.log(base));
-  return unit * [1, 2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600, base].find(step => step * unit >= value * 0.9999);
+  return unit * [1, 2, 3, 4, 6, 8, 10, 20, 30, 40, 60, 80, 100, 200, 300, 400, 600, 800, base].find(step => step * unit >= value * 0.9999);
 }
 
 /** Draws the values as lines that break where there is none. A single value is a dot. */

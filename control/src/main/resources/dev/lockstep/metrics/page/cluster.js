@@ -76,8 +76,11 @@ function problemRow(problem) {
   return html('div', 'problem',
     badge(SEVERITIES[problem.severity], problem.severity),
     html('p', 'cause', own ? effectLink(own) : prose(problem.message.startsWith('etcd') ? problem.message : capital(problem.message))),
-    problem.effects.map(effect =>
-      html('p', 'muted', effect !== own && [effectLink(effect), ': '], prose(effect.details.join(' · ')))));
+    problem.effects.map(effect => {
+      const [first = '', ...rest] = effect.details;
+      return [html('p', 'muted', effect !== own && [effectLink(effect), first && ': '], prose(first)),
+        rest.map(detail => html('p', 'muted', prose(detail)))];
+    }));
 }
 
 function ioCard(history, present) {
@@ -93,6 +96,7 @@ function hostsCard({hosts, host: self, etcd}) {
   const pool = ({poolBytes, freeBytes}) => poolBytes
     ? [meter([fullness(1 - freeBytes / poolBytes), 1 - freeBytes / poolBytes]), `${bytes(freeBytes)} free of ${bytes(poolBytes)}`] : null;
   const limit = host => host.capacityBytes && host.capacityBytes !== host.poolBytes ? ` of ${bytes(host.capacityBytes)}` : '';
+  const isMixed = hosts.some(host => host.format !== hosts[0].format);
   return html('div', 'bounded', card('Hosts', table(hosts.toSorted((one, other) => one.online - other.online), {
     'Host': host => [listLink({search: host.name}, html('b', {}, host.name)), host.name === self && html('span', 'muted', ' (this host)')],
     'State': host => [state(host.online ? 'online' : 'offline'), host.mode !== 'active' && [' ', state(host.mode)]],
@@ -101,7 +105,7 @@ function hostsCard({hosts, host: self, etcd}) {
     'Provisioned#': host => bytes(host.provisionedBytes) + limit(host),
     'Replicas#': host => count(host.replicas),
     'Primaries#': host => count(host.primaries),
-    'Version': host => host.format ? `${host.version ?? 'older'} (format ${host.format})` : null,
+    'Version': host => host.format ? [host.version ?? 'older', isMixed && ` (format ${host.format})`] : null,
   }), etcd && html('p', 'label pages', `etcd: ${etcd.summary}`)));
 }
 
