@@ -27,6 +27,14 @@ public record EtcdHealth(
         @Nullable String fault,
         List<String> warnings,
         String summary) {
+    /// Whether etcd would lose its majority if a host stopped.
+    public boolean dependsOn(String host) {
+        return members.stream()
+                        .filter(it -> it.online() && !it.learner() && it.hosts().equals(List.of(host)))
+                        .count()
+                > spareMembers;
+    }
+
     /// A member of etcd.
     ///
     /// @param address its address for clients, or for peers if it has never started

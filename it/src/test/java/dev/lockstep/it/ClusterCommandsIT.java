@@ -303,6 +303,8 @@ class ClusterCommandsIT {
         startService("bravo");
         killEtcd("alpha");
         awaitAttention("bravo", "etcd on alpha does not respond");
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> assertRejected("bring back etcd on alpha", run("bravo", "cluster drain delta")));
     }
 
     /// Joins a host with a new invitation, starts its service, and returns the output of `cluster join`.

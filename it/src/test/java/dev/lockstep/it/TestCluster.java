@@ -52,8 +52,13 @@ final class TestCluster implements AutoCloseable {
 
     /// Starts hosts with these names.
     TestCluster(Path directory, String... hosts) throws Exception {
+        this(directory, new Etcd(directory), hosts);
+    }
+
+    /// Starts hosts with a running etcd, of which it closes this member.
+    TestCluster(Path directory, Etcd etcd, String... hosts) throws Exception {
         this.directory = directory;
-        etcd = new Etcd(directory);
+        this.etcd = etcd;
         for (String host : hosts) {
             join(configure(host, 0, "key", etcd.arbiterOptions()));
         }

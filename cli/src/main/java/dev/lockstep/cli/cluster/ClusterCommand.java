@@ -1,6 +1,5 @@
 package dev.lockstep.cli.cluster;
 
-import dev.lockstep.cluster.catalog.RebalanceMove;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.text.Sizes;
@@ -9,9 +8,11 @@ import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.EtcdHealth;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
@@ -175,14 +176,16 @@ public final class ClusterCommand implements Callable<Integer> {
             description = {
                 "Move the guests and the primaries off a host, for maintenance.",
                 "",
-                "The host keeps its replicas and receives no new ones. The command is rejected if a volume would lack redundancy without the host."
+                "The host keeps its replicas and receives no new ones. The command is rejected if a volume would lack redundancy without the host, or etcd its majority."
             },
             footer = {"", "Example:", "  lockstep cluster drain bravo"})
     static final class Drain extends HostCommand {
         @Option(names = "--replicas", description = "Move its replicas to other hosts too.")
         private boolean replicas;
 
-        @Option(names = "--force", description = "Proceed even if a volume would lack redundancy.")
+        @Option(
+                names = "--force",
+                description = "Proceed even if a volume would lack redundancy, or etcd its majority.")
         private boolean force;
 
         @Mixin
@@ -194,6 +197,12 @@ public final class ClusterCommand implements Callable<Integer> {
                 drainAndWait(client, replicas, force);
             } else {
                 client.drain(host, replicas, force);
+            }
+            EtcdHealth etcd = client.status().etcd();
+            if (etcd != null && etcd.dependsOn(host)) {
+                printProgress(("warning: etcd has no majority without its member on %s. While that is stopped, healthy"
+                                + " volumes keep serving, but nothing fails over and commands are rejected")
+                        .formatted(host));
             }
             printHost(
                     client,
@@ -326,7 +335,8 @@ public final class ClusterCommand implements Callable<Integer> {
                 changes.put("rebalance", rebalance.equals("on"));
             }
             if (changes.isEmpty()) {
-                throw new UsageError("pass --replace-after, --rebuild-rate, --rebalance, --rebalance-after, --scrub-interval or --scrub-rate");
+                throw new UsageError(
+                        "pass --replace-after, --rebuild-rate, --rebalance, --rebalance-after, --scrub-interval or --scrub-rate");
             }
             JsonNode settings = client.configure(changes);
             // The service of an earlier release returns nothing.

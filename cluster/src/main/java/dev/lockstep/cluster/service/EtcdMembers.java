@@ -18,7 +18,6 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
-import java.util.Set;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 
@@ -31,7 +30,6 @@ final class EtcdMembers {
     private static final String KEY = "etcd";
 
     private static final String SCHEME = "https://";
-    private static final int REDUNDANT_MEMBERS = 3;
 
     /// etcd rejects changes until its members have been connected for 5 s.
     private static final Duration CHANGE_TIMEOUT = Duration.ofSeconds(10);
@@ -57,12 +55,14 @@ final class EtcdMembers {
 
     private final LocalHost host;
     private final Etcd etcd;
+    private final EtcdProbe probe;
     private final boolean isManaged;
 
     /// Makes this process use the members that the catalog lists, from now on.
     EtcdMembers(LocalHost host) {
         this.host = host;
         etcd = host.store().etcd();
+        probe = new EtcdProbe(etcd);
         Path certificates = host.config().etcd().certificates();
         isManaged = certificates != null && certificates.endsWith(EtcdMember.DIRECTORY);
         if (isManaged) {
@@ -125,36 +125,9 @@ final class EtcdMembers {
         return members;
     }
 
-    /// Returns what needs attention. An offline host has a message of its own, so its member has none.
-    List<String> notes(ClusterView view, Set<String> onlineHosts) throws InterruptedException {
-        if (!view.isCurrent()) {
-            return List.of();
-        }
-        Predicate<String> isUp = ip -> hostsAt(view, ip).stream().anyMatch(onlineHosts::contains);
-        List<EtcdMember> members;
-        try {
-            members = list(isUp);
-        } catch (IOException e) {
-            return List.of("cannot list etcd's members: " + e.getMessage());
-        }
-        List<String> notes = new ArrayList<>();
-        for (EtcdMember member : members) {
-            List<String> names = hostsAt(view, member.host());
-            if (names.isEmpty()) {
-                notes.add(
-                        "etcd's member %s is on no host of the cluster; let that host join, or run `lockstep cluster add-etcd` on another"
-                                .formatted(member.host()));
-            } else if (member.state() != State.ONLINE && isUp.test(member.host())) {
-                notes.add(
-                        "etcd on %s does not respond; start it, or if its data is lost, run `lockstep cluster add-etcd` there"
-                                .formatted(names.getFirst()));
-            }
-        }
-        if (members.size() == REDUNDANT_MEMBERS - 1
-                && view.catalog().presentHosts().size() >= REDUNDANT_MEMBERS) {
-            notes.add("etcd has 2 members, and fails if it loses one; run `lockstep cluster add-etcd` on a third host");
-        }
-        return notes;
+    /// Starts to examine the health of any etcd, also of an existing one.
+    EtcdProbe.Examination examine() {
+        return probe.begin(isManaged);
     }
 
     /// Removes the member that runs on a host, if there is one.
@@ -251,14 +224,14 @@ final class EtcdMembers {
         return members.stream().filter(member -> member.host().equals(ip)).findFirst();
     }
 
-    private static List<String> hostsAt(ClusterView view, String ip) {
+    static List<String> hostsAt(ClusterView view, String ip) {
         return view.catalog().presentHosts().stream()
                 .filter(each -> ip(each.listen()).equals(ip))
                 .map(HostRecord::name)
                 .toList();
     }
 
-    private static String ip(String listen) {
+    static String ip(String listen) {
         return Address.parse(listen) instanceof Address.Tcp tcp ? tcp.host() : listen;
     }
 }

@@ -1,11 +1,10 @@
 package dev.lockstep.cluster.service;
 
-import dev.lockstep.cluster.catalog.RebalanceSettings;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.Problem;
+import dev.lockstep.cluster.EtcdHealth;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterSettings;
@@ -13,6 +12,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.ScrubSettings;
@@ -43,7 +43,7 @@ final class HostCommands {
             @Argument(value = "Move its replicas away too.", otherwise = "false")
             boolean replicas,
 
-            @Argument(value = "Proceed even if volumes lose redundancy.", otherwise = "false")
+            @Argument(value = "Proceed even if volumes lose redundancy, or etcd its majority.", otherwise = "false")
             boolean force) {}
 
     private record Remove(
@@ -186,14 +186,15 @@ final class HostCommands {
     }
 
     private ClusterStatus status() throws InterruptedException {
+        EtcdProbe.Examination examination = etcd.examine();
         ClusterView view = host.newestView();
         Map<String, HostReport> reports = peers.reports(view);
+        EtcdHealth health = examination.await(view).health();
+        String fault = Optional.ofNullable(host.fault(view)).orElse(health.fault());
         return new StatusBuilder(
                         host.withNewestRecords(view), reports, host.config().export())
-                .cluster(host.name(), host.fault(view), guests.status(view))
-                .withProblems(etcd.notes(view, reports.keySet()).stream()
-                        .map(note -> Problem.warning("etcd", note))
-                        .toList())
+                .cluster(host.name(), fault, guests.status(view))
+                .withEtcd(health)
                 .withSchedules(scheduler.status(view))
                 .withProblems(Rebalancer.problems(view));
     }
@@ -238,13 +239,19 @@ final class HostCommands {
         String name = request.name();
         // The reports may lack a snapshot that is taken after this.
         ClusterView seen = host.store().view();
+        EtcdProbe.Examination examination = etcd.examine();
         Map<String, HostReport> reports = request.force() ? Map.of() : reports();
+        EtcdAssessment members = examination.await(seen);
+        if (members.fault() != null && !request.force()) {
+            throw new IOException(members.fault());
+        }
         setMode(name, request.replicas() ? HostRecord.Mode.EVACUATED : HostRecord.Mode.DRAINED, latest -> {
             ClusterView view = HostReport.confirm(latest, reports);
             Optional<String> obstacle = request.replicas()
                     ? Maintenance.evacuationObstacle(view, name)
                     : Maintenance.drainObstacle(view, name)
                             .or(() -> HostReport.copies(seen, reports).soleCopyOn(name));
+            obstacle = obstacle.or(() -> members.in(latest).drainObstacle(name));
             if (obstacle.isPresent() && !request.force()) {
                 throw new IOException(obstacle.get() + ", or pass --force");
             }
@@ -292,7 +299,10 @@ final class HostCommands {
                         edit.put(RebuildSettings.KEY, new RebuildSettings(request.rebuildRate()));
                     }
                     if (request.rebalance() != null || request.rebalanceAfter() != null) {
-                        edit.put(RebalanceSettings.KEY, RebalanceSettings.of(view.catalog()).with(request.rebalance(), request.rebalanceAfter()));
+                        edit.put(
+                                RebalanceSettings.KEY,
+                                RebalanceSettings.of(view.catalog())
+                                        .with(request.rebalance(), request.rebalanceAfter()));
                     }
                     ScrubSettings scrub = ScrubSettings.of(view.catalog());
                     if (request.scrubInterval() != null || request.scrubRate() != null) {
@@ -309,7 +319,7 @@ final class HostCommands {
                 .put("replaceAfterSeconds", after.settings().replaceAfterSeconds())
                 .put("rebuildBytesPerSecond", RebuildSettings.of(after).bytesPerSecond())
                 .<ObjectNode>set("rebalance", RecordJson.tree(RebalanceSettings.of(after)))
-.set("scrub", RecordJson.tree(ScrubSettings.of(after)));
+                .set("scrub", RecordJson.tree(ScrubSettings.of(after)));
     }
 
     private ClusterClient.Recovery recover(boolean force) throws IOException, InterruptedException {

@@ -84,6 +84,11 @@ public final class Etcd implements AutoCloseable {
         return new Etcd(shared.session, timeout, shared::release);
     }
 
+    /// Returns a client with another limit for one request. It works while this one is open, and need not be closed.
+    public Etcd withTimeout(Duration limit) {
+        return new Etcd(session, limit, () -> {});
+    }
+
     /// Calls the method at `/v3/METHOD` on one member after the other until one succeeds. A member that
     /// failed to respond may still have executed the request.
     public JsonNode call(String method, ObjectNode request) throws IOException, InterruptedException {
