@@ -194,6 +194,13 @@ class ClusterCommandsIT {
         run("alpha", "volume status vm1 --wait").expectSuccess();
         run("alpha", "volume delete vm2").expectSuccess();
         assertEquals(List.of("vm1"), volumeNames("alpha"));
+
+        String guide = Guide.read("cluster").get("lockstep cluster events").strip();
+        String events = run("charlie", guide.substring("lockstep ".length()))
+                .expectSuccess()
+                .output();
+        assertTrue(events.contains("on alpha: cluster drain " + primary), events);
+        assertTrue(events.contains("the primary moved from " + primary), events);
     }
 
     /// Runs the commands of `docs/snapshots.md` that need no guest.

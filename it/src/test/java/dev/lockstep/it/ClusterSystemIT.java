@@ -242,6 +242,7 @@ class ClusterSystemIT {
         host.run("kill -TERM $(cat /run/libvirt/qemu/vm1.pid)");
         assertRunsOn(host, boots + 2);
         host.eventually("lockstep guest list | grep 'restarted because QEMU was terminated by a signal'");
+        host.eventually("lockstep cluster events --guest vm1 | grep 'because QEMU was terminated by a signal'");
 
         host.run(GUIDE.get("virsh shutdown") + " vm1");
         host.eventually("lockstep guest list --json | grep '\"state\" *: *\"stopped\"'");

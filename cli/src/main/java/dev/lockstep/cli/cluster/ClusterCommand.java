@@ -37,6 +37,7 @@ import picocli.CommandLine.Parameters;
             JoinCommand.class,
             InviteCommand.class,
             ClusterCommand.Status.class,
+            EventsCommand.class,
             ClusterCommand.Drain.class,
             ClusterCommand.Resume.class,
             ClusterCommand.Remove.class,
@@ -58,7 +59,7 @@ public final class ClusterCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: init, join, invite, status, drain, resume, remove, shutdown, add-etcd, set, recover or serve");
+                "a command is required: init, join, invite, status, events, drain, resume, remove, shutdown, add-etcd, set, recover or serve");
     }
 
     @Command(

@@ -12,6 +12,8 @@ import dev.lockstep.cluster.IoHistory;
 import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.event.ClusterEvent;
+import dev.lockstep.cluster.event.EventList;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.snapshot.SnapshotStatus;
@@ -133,6 +135,9 @@ final class QmpReplies {
         replies.put(
                 "query-blockstats",
                 "Reply: a list of `device` (str), the volume's name, and `stats` (object), as in QEMU.\n");
+        replies.put(
+                "cluster-events",
+                ReplyTable.describe(sample(EventList.class), List.of(EventList.class, ClusterEvent.class)));
         replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
         replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
         replies.put("guest-create", "Reply: as for [`guest-migrate`](#guest-migrate).\n");

@@ -11,6 +11,7 @@ public enum Feature {
     VOLUME_IDS("telling volumes of the same name apart", 2),
     GUEST_STATE("replicating a guest's firmware state", 2),
     SCRUBBING("scrubbing", 2),
+    EVENTS("recording events", 2),
     PREFERRED_COPY("--prefer", 2),
     /// Resuming, resizing, the start order, rules between guests, and the coordinated stop.
     GUEST_CONTROL("this command", 2),

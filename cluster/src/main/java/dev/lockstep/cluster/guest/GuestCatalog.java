@@ -37,7 +37,7 @@ final class GuestCatalog {
     private record Parsed(String text, Optional<Entry> entry) {}
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
-    private static final String GUESTS = "guests/";
+    static final String GUESTS = "guests/";
     private static final String VOLUMES = "guest-volumes/";
     private static final String STATE = "guest-state/";
 

@@ -77,7 +77,7 @@ public record GuestStatus(
                 notes);
     }
 
-    private static @Nullable String pauseReason(Guest guest) {
+    static @Nullable String pauseReason(Guest guest) {
         return switch (guest.condition()) {
             case SUSPENDED -> "operator";
             case PAUSED -> "libvirt";

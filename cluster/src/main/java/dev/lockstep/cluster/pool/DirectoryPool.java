@@ -31,6 +31,7 @@ import org.slf4j.LoggerFactory;
 ///
 ///     host                    the name of the host; without this file the pool counts as missing
 ///     catalog.json            the newest catalog that the host has seen
+///     events.jsonl            the events that the host has recorded
 ///     NAME@ID/disk.raw        a replica, or a symbolic link to an adopted image
 ///     NAME@ID/state*          its state file and write-intent bitmap
 ///
@@ -255,6 +256,12 @@ public final class DirectoryPool implements Pool {
     public boolean isThin(VolumeRecord volume) throws IOException {
         Optional<Path> adopted = find(volume).map(Replica::image).filter(Files::isSymbolicLink);
         return adopted.isEmpty() || (Files.isRegularFile(adopted.get()) && imageBytes(volume) < volume.sizeBytes());
+    }
+
+    @Override
+    public Path eventFile() throws IOException {
+        requirePresent();
+        return directory.resolve("events.jsonl");
     }
 
     @Override

@@ -73,6 +73,11 @@ public interface Pool {
     /// @throws IOException if the pool has disappeared
     Space space() throws IOException;
 
+    /// Returns the file of the host's events, which need not exist.
+    ///
+    /// @throws IOException if the pool has disappeared
+    Path eventFile() throws IOException;
+
     /// Whether a catalog is saved. A pool that has been replaced or prepared again has none.
     boolean hasCatalog();
 

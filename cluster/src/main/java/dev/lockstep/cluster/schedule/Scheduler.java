@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.schedule.ScheduleIndex.Task;
@@ -18,6 +19,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
@@ -79,6 +81,13 @@ public final class Scheduler implements AutoCloseable {
                         task.subject(),
                         error,
                         e instanceof RuntimeException ? e : null);
+                ClusterEvent event = ClusterEvent.of(
+                                "schedule",
+                                "the scheduled %s has failed %s"
+                                        .formatted(task.schedule().kind(), error))
+                        .onHost(host);
+                String name = task.subject().name();
+                events.accept(task.subject().type() == Target.Type.GUEST ? event.onGuest(name) : event.onVolume(name));
             } finally {
                 endMs = clock.millis();
                 loop.wake();
@@ -102,6 +111,7 @@ public final class Scheduler implements AutoCloseable {
 
     private final String host;
     private final CatalogStore store;
+    private final Consumer<ClusterEvent> events;
     private final Function<ClusterView, List<Definition>> guests;
     private final InstantSource clock = InstantSource.system();
     private final Loop loop = new Loop("schedules", this::step);
@@ -111,8 +121,13 @@ public final class Scheduler implements AutoCloseable {
     private final Map<String, Run> running = new ConcurrentHashMap<>();
 
     /// @param guests returns the guests in a view, without blocking
-    public Scheduler(String host, CatalogStore store, Function<ClusterView, List<Definition>> guests) {
+    public Scheduler(
+            String host,
+            CatalogStore store,
+            Function<ClusterView, List<Definition>> guests,
+            Consumer<ClusterEvent> events) {
         this.host = host;
+        this.events = events;
         this.store = store;
         this.guests = guests;
     }

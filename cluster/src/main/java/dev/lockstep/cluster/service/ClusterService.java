@@ -6,6 +6,7 @@ import dev.lockstep.cluster.backup.BackupService;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.event.CommandEvents;
 import dev.lockstep.cluster.guest.GuestHost;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.pool.DirectoryPool;
@@ -76,7 +77,7 @@ public final class ClusterService implements AutoCloseable {
                         new GuestVolumes(nodes, host.store(), client()),
                         peers::execute),
                 host.store());
-        scheduler = new Scheduler(config.name(), host.store(), guests::definitions);
+        scheduler = new Scheduler(config.name(), host.store(), guests::definitions, host.events()::record);
         snapshotPeers = new SnapshotPeers(host, nodes, peers);
         snapshots = new SnapshotService(snapshotPeers, guests, scheduler);
         backups = new BackupService(
@@ -126,6 +127,7 @@ public final class ClusterService implements AutoCloseable {
         register(List.of(stopGate.command()));
         register(new ActivityCommands(host, nodes, peers, sampler).commands());
         register(shutdown.commands());
+        register(new HostEvents(host, nodes, peers).commands());
         register(List.of(ReplicaSpace.command(host), SurplusCheck.command(host), rebalancer.command()));
         register(new VolumeCommands(host, scrubber, peers, creation).commands());
         register(new CloneCommands(host, peers, creation, clones, guests).commands());
@@ -172,7 +174,8 @@ public final class ClusterService implements AutoCloseable {
 
     /// Adds commands to the host's monitor and to its control socket.
     private void register(List<Command<?>> commands) {
-        for (Command<?> command : commands) {
+        for (Command<?> plain : commands) {
+            Command<?> command = CommandEvents.recorded(plain, host.name(), host.events()::record);
             command.register(nodes.monitor());
             command.register(control);
         }

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.plan.RebuildRules;
 import java.io.IOException;
 import java.time.Duration;
@@ -51,6 +52,11 @@ final class InPlaceRebuild {
                 "{}: rebuilding the failed replica on this host from {}, because no other host can take it",
                 volume.name(),
                 source);
+        host.events()
+                .record(ClusterEvent.of(
+                                "rebuild", "rebuilding the failed replica on %s in place".formatted(host.name()))
+                        .onHost(host.name())
+                        .onVolume(volume.name()));
         replica.stop(volume);
         host.pool().delete(volume);
         rebuilds++;

@@ -11,6 +11,8 @@ import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Links;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.event.ClusterEvent;
+import dev.lockstep.cluster.event.EventLog;
 import dev.lockstep.cluster.loop.Loop;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.node.NodeHost;
@@ -21,6 +23,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
@@ -45,6 +48,7 @@ final class LocalHost implements AutoCloseable {
     private final HostPool pool;
     private final CatalogStore store;
     private final HostLease lease;
+    private final EventLog events;
     private final Loop joinLoop = new Loop("cluster", this::join);
     private final Loop leaseLoop = new Loop("lease", this::renewLease);
 
@@ -62,6 +66,8 @@ final class LocalHost implements AutoCloseable {
                 Collections.max(List.of(LEASE_MIN, config.heartbeatTimeout().multipliedBy(LEASE_HEARTBEAT_TIMEOUTS)));
         lease = new HostLease(store, config.name(), timeToLive);
         pool = new HostPool(storage, config.name(), store, timeToLive);
+        events = new EventLog(
+                config.name(), () -> pool.isPresent() ? Optional.of(storage.eventFile()) : Optional.empty());
     }
 
     /// Reads the saved catalog, and joins the cluster in the background. A host whose pool is missing or hangs only
@@ -71,6 +77,8 @@ final class LocalHost implements AutoCloseable {
     void start(NodeHost nodes, Duration wait) throws InterruptedException {
         linkWatch = new LinkWatch(config, nodes);
         pool.start(wait);
+        events.record(ClusterEvent.of("host", "the service has started").onHost(name()));
+        events.start();
         store.onChange(joinLoop::wake);
         List.of(joinLoop, leaseLoop).forEach(Loop::start);
         boolean _ = store.await(_ -> store.hasTried(), wait);
@@ -236,6 +244,10 @@ final class LocalHost implements AutoCloseable {
         return pool;
     }
 
+    EventLog events() {
+        return events;
+    }
+
     CatalogStore store() {
         return store;
     }
@@ -244,6 +256,7 @@ final class LocalHost implements AutoCloseable {
     void crash() {
         List.of(joinLoop, leaseLoop).forEach(Loop::stop);
         store.close();
+        events.crash();
         pool.crash();
     }
 
@@ -261,6 +274,8 @@ final class LocalHost implements AutoCloseable {
         }
         joinLoop.stop();
         store.close();
+        events.record(ClusterEvent.of("host", "the service has stopped").onHost(name()));
+        events.close();
         pool.close();
     }
 }

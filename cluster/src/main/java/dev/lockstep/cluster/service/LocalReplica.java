@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.loop.Backoff;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
@@ -125,6 +126,12 @@ final class LocalReplica {
         } catch (IOException | IllegalArgumentException e) {
             if (!String.valueOf(e.getMessage()).equals(failure)) {
                 LOG.error("{}: the replica has failed: {}", name, e.getMessage());
+                host.events()
+                        .record(ClusterEvent.of(
+                                        "replica",
+                                        "the replica on %s has failed: %s".formatted(host.name(), e.getMessage()))
+                                .onHost(host.name())
+                                .onVolume(name));
             }
             failure = String.valueOf(e.getMessage());
             restartNanos = now + restarts.next().toNanos();

@@ -125,7 +125,7 @@ final class Scrubber implements AutoCloseable {
     private VolumeScrub scrub(ClusterView view, VolumeRecord volume) {
         return scrubs.computeIfAbsent(
                 Objects.requireNonNull(volume.membershipId()),
-                id -> new VolumeScrub(volume.name(), id, host.store().etcd(), view.scrub(volume)));
+                id -> new VolumeScrub(volume.name(), id, host, view.scrub(volume)));
     }
 
     private Duration step(ScrubSettings settings, VolumeRecord volume, VolumeScrub scrub, ReplicaNode node)

@@ -2,8 +2,8 @@ package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubRecord.Pass;
+import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.colo.Side.SnapshotFault;
-import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.node.ReplicaNode;
 import dev.lockstep.colo.primary.VerifyRequest;
 import dev.lockstep.colo.primary.VerifyStep;
@@ -27,7 +27,7 @@ final class VolumeScrub {
 
     private final String name;
     private final String membershipId;
-    private final Etcd etcd;
+    private final LocalHost host;
 
     /// Admits one step or store at a time. Guards every change of the fields below.
     private final Semaphore turn = new Semaphore(1, true);
@@ -41,10 +41,10 @@ final class VolumeScrub {
     private long storedNanos = System.nanoTime();
     private long saveNanos = SAVE_NANOS_MIN;
 
-    VolumeScrub(String name, String membershipId, Etcd etcd, ScrubRecord stored) {
+    VolumeScrub(String name, String membershipId, LocalHost host, ScrubRecord stored) {
         this.name = name;
         this.membershipId = membershipId;
-        this.etcd = etcd;
+        this.host = host;
         this.stored = stored;
         this.record = stored;
     }
@@ -111,14 +111,26 @@ final class VolumeScrub {
                     step.repairedBytes(),
                     String.join(", ", hosts));
         }
+        hosts.stream()
+                .filter(it -> !pass.repairedHosts().contains(it))
+                .forEach(it -> recordEvent(
+                        ClusterEvent.of("repair", "repaired damaged data on %s; check its disk".formatted(it))
+                                .onHost(it)));
         return pass.plus(step.verified().endBytes(), step.repairedBytes(), step.differingBytes(), hosts);
     }
 
     private ScrubRecord complete(Pass pass) {
         if (pass.differingBytes() > 0) {
             LOG.error("{}: the replicas differ in {} bytes; see `lockstep volume status`", name, pass.differingBytes());
+            recordEvent(ClusterEvent.of(
+                    "repair",
+                    "the replicas differ in %d bytes; see `lockstep volume status`".formatted(pass.differingBytes())));
         }
         return new ScrubRecord(Instant.now().toEpochMilli(), pass, Pass.NEW);
+    }
+
+    private void recordEvent(ClusterEvent event) {
+        host.events().record(event.onVolume(name));
     }
 
     /// Stores the record if that is due.
@@ -131,7 +143,7 @@ final class VolumeScrub {
             if (record.completedMs() != stored.completedMs()
                     || (record.differingBytes() > 0 && stored.differingBytes() == 0)
                     || (!record.equals(stored) && System.nanoTime() - storedNanos >= saveNanos)) {
-                record.store(etcd, membershipId);
+                record.store(host.store().etcd(), membershipId);
                 stored = record;
                 storedNanos = System.nanoTime();
                 saveNanos = Math.min(SAVE_NANOS_MAX, 2 * saveNanos);

@@ -121,7 +121,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             journal.clear();
         }
         fence = PeerProbe.fence(options, this::silentPrimary);
-        reporter = resources.add(new NodeReporter(options, monitor, first.node(), fence));
+        reporter = resources.add(new NodeReporter(options, hosting, monitor, first.node(), fence));
         actor = new Actor(options.name, first, this, options.arbiter, this);
         journal.reportTo(actor::post);
         serve(first.node());

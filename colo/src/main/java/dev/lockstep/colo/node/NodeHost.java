@@ -13,6 +13,7 @@ import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.RoleChange;
 import dev.lockstep.colo.volume.HostVolume;
 import dev.lockstep.colo.volume.PrimaryVolume;
 import dev.lockstep.colo.volume.SharedServer;
@@ -72,7 +73,19 @@ public final class NodeHost implements AutoCloseable {
     }
 
     /// What a replica uses instead of listeners of its own.
-    record Hosting(HostVolume volume, SharedServer peers, ThrottleGroup rebuilds) {}
+    record Hosting(HostVolume volume, SharedServer peers, ThrottleGroup rebuilds, PromotionListener promotions) {}
+
+    /// Receives the promotions of a host's replicas, on the replica's thread. It must not block.
+    ///
+    /// @hidden
+    public interface PromotionListener {
+        PromotionListener NONE = (_, _, _) -> {};
+
+        /// Reports that the replica of a volume has become the primary.
+        ///
+        /// @param predecessor the member that was the primary; empty if there was no other
+        void promoted(String volume, Optional<String> predecessor, RoleChange cause);
+    }
 
     private final Options options;
     private final SharedServer clients;
@@ -82,6 +95,7 @@ public final class NodeHost implements AutoCloseable {
     private final Map<String, HostedVolume> volumes = new ConcurrentHashMap<>();
     private volatile Address listenAddress;
     private volatile Address monitorAddress;
+    private volatile PromotionListener promotions = PromotionListener.NONE;
     private volatile boolean closed;
 
     private NodeHost(Options options) {
@@ -192,7 +206,14 @@ public final class NodeHost implements AutoCloseable {
         }
         attach(replica.name, replica.members());
         HostedVolume entry = entry(replica.name, VolumeIdentity.NONE);
-        return entry.start(replica, new Hosting(entry.volume(), peers, rebuilds));
+        return entry.start(replica, new Hosting(entry.volume(), peers, rebuilds, promotions));
+    }
+
+    /// Sets the listener of the replicas that start from now on.
+    ///
+    /// @hidden
+    public void onPromotion(PromotionListener listener) {
+        promotions = listener;
     }
 
     /// Stops the replica of a volume, if there is one, and closes its files. A primary hands its role over. The

@@ -7,6 +7,7 @@ import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.MemberStatus.Condition;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.ModeChoice;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
@@ -15,6 +16,7 @@ import java.util.LinkedHashMap;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -30,6 +32,13 @@ final class NodeReporter implements AutoCloseable {
     private final NodeOptions options;
     private final ColoMonitor monitor;
     private final RoleHooks hooks;
+    private final NodeHost.PromotionListener promotions;
+
+    /// The primary that the membership record names.
+    private Optional<String> primary;
+
+    /// The primary that it named before; empty once this node has reported its promotion.
+    private Optional<String> predecessor = Optional.empty();
 
     private Role role;
     private DiskState disk;
@@ -47,8 +56,15 @@ final class NodeReporter implements AutoCloseable {
     /// Whether the primary was ordered to continue alone, so that the end of replication is no error.
     private volatile boolean goingAlone;
 
-    NodeReporter(NodeOptions options, ColoMonitor monitor, ReplicaState first, @Nullable Fence fence) {
+    NodeReporter(
+            NodeOptions options,
+            NodeHost.@Nullable Hosting hosting,
+            ColoMonitor monitor,
+            ReplicaState first,
+            @Nullable Fence fence) {
         this.options = options;
+        promotions = hosting == null ? NodeHost.PromotionListener.NONE : hosting.promotions();
+        primary = first.membership().map(Membership::primary);
         this.monitor = monitor;
         hooks = new RoleHooks(options, fence);
         role = first.role();
@@ -118,12 +134,26 @@ final class NodeReporter implements AutoCloseable {
         monitor.changed(options.name, "role", label(role), to, cause);
         role = changed.role();
         hooks.run(node, changed);
+        trackPrimary(node);
+        if (role == Role.PRIMARY) {
+            promotions.promoted(options.name, predecessor, changed.cause());
+            predecessor = Optional.empty();
+        }
+    }
+
+    private void trackPrimary(ReplicaState node) {
+        Optional<String> named = node.membership().map(Membership::primary);
+        if (!named.equals(primary)) {
+            predecessor = primary;
+            primary = named;
+        }
     }
 
     /// Reports what differs from the previous state.
     ///
     /// @param fault why the arbiter cannot be used; null if it can
     void update(ReplicaState node, @Nullable String fault) {
+        trackPrimary(node);
         if (node.diskState() != disk) {
             boolean failed = node.diskState() == DiskState.FAILED;
             String reason =

@@ -2,11 +2,10 @@ package dev.lockstep.repagent.hub;
 
 import dev.lockstep.block.journal.Segment;
 import dev.lockstep.block.journal.StartPoint;
+import dev.lockstep.block.text.Times;
 import java.io.IOException;
-import java.time.DateTimeException;
 import java.time.Instant;
 import java.time.LocalDateTime;
-import java.time.LocalTime;
 import java.time.ZoneId;
 import java.time.ZonedDateTime;
 import java.time.format.DateTimeFormatter;
@@ -38,7 +37,9 @@ final class RecoveryPointSelector {
                 return point;
             }
         }
-        Instant time = time(text, now);
+        Instant time = Times.parse(text, now)
+                .map(it -> Times.endOfSecond(it).toInstant())
+                .orElse(null);
         if (time == null) {
             throw new IOException(
                     "'%s' is neither a time, such as 14:03:20 or 2026-12-20T14:03:20, nor the name of a recovery point"
@@ -63,26 +64,6 @@ final class RecoveryPointSelector {
     /// Formats a time as local time, to the second.
     static String local(Instant time, ZoneId zone) {
         return LocalDateTime.ofInstant(time, zone).withNano(0).format(DateTimeFormatter.ISO_LOCAL_DATE_TIME);
-    }
-
-    private static @Nullable Instant time(String text, ZonedDateTime now) {
-        try {
-            if (text.endsWith("Z")) {
-                return endOfSecond(ZonedDateTime.parse(text));
-            }
-            if (text.indexOf('T') > 0 || text.indexOf(' ') > 0) {
-                return endOfSecond(LocalDateTime.parse(text.replace(' ', 'T')).atZone(now.getZone()));
-            }
-            ZonedDateTime today = now.with(LocalTime.parse(text));
-            return endOfSecond(today.isAfter(now) ? today.minusDays(1) : today);
-        } catch (DateTimeException _) {
-            return null;
-        }
-    }
-
-    /// A time given to the second includes that whole second.
-    private static Instant endOfSecond(ZonedDateTime time) {
-        return time.getNano() == 0 ? time.plusNanos(999_999_999).toInstant() : time.toInstant();
     }
 
     private static StartPoint start(Segment segment) {

@@ -1,0 +1,70 @@
+package dev.lockstep.cluster.event;
+
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.cluster.catalog.RecordJson;
+import java.io.IOException;
+import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.nio.file.StandardOpenOption;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.stream.Collectors;
+
+/// A file with one event a line, as JSON. Its methods block on the disk.
+record EventFile(Path path) {
+    private static final int READ_BYTES_MAX = 16 << 20;
+
+    /// Returns the valid events; none if the file does not exist. A power failure may have left an incomplete line.
+    List<ClusterEvent> read() throws IOException {
+        String text;
+        try (InputStream in = Files.newInputStream(path)) {
+            in.skipNBytes(Math.max(0, Files.size(path) - READ_BYTES_MAX));
+            text = new String(in.readNBytes(READ_BYTES_MAX), StandardCharsets.UTF_8);
+        } catch (NoSuchFileException _) {
+            return List.of();
+        }
+        List<ClusterEvent> events = new ArrayList<>();
+        text.lines().filter(line -> line.endsWith("}")).forEach(line -> {
+            try {
+                events.add(RecordJson.parse(line, ClusterEvent.class));
+            } catch (IOException _) {
+                // The other lines remain useful.
+            }
+        });
+        return events;
+    }
+
+    /// Adds events durably, and returns false if the file does not exist.
+    boolean append(List<ClusterEvent> events) throws IOException {
+        try {
+            Files.write(path, lines(events), StandardOpenOption.APPEND, StandardOpenOption.DSYNC);
+            return true;
+        } catch (NoSuchFileException _) {
+            return false;
+        }
+    }
+
+    /// Replaces the content, atomically and durably.
+    void replace(List<ClusterEvent> events) throws IOException {
+        Path temporary = Path.of(path + "~");
+        try {
+            Files.write(temporary, lines(events));
+            DirectorySync.withMetadata(temporary);
+            Files.move(temporary, path, StandardCopyOption.ATOMIC_MOVE);
+        } finally {
+            Files.deleteIfExists(temporary);
+        }
+        DirectorySync.parentOf(path);
+    }
+
+    private static byte[] lines(List<ClusterEvent> events) {
+        return events.stream()
+                .map(it -> RecordJson.text(it) + "\n")
+                .collect(Collectors.joining())
+                .getBytes(StandardCharsets.UTF_8);
+    }
+}

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.event;
+
+import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,142 @@
+package dev.lockstep.it;
+
+import static dev.lockstep.it.TestCluster.SIZE;
+import static dev.lockstep.it.TestCluster.assertRejected;
+import static dev.lockstep.it.TestCluster.members;
+import static dev.lockstep.it.TestCluster.write;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.regex.Pattern;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Runs `cluster events` after a night of faults.
+@NeedsPeers
+class ClusterEventsIT {
+    private static final List<String> HOSTS = List.of("a", "b", "c", "d");
+    private static final Duration TIMEOUT = Duration.ofSeconds(90);
+
+    @TempDir
+    private Path directory;
+
+    @Test
+    @Timeout(300)
+    void the_events_of_all_hosts_are_listed_and_survive_restarts() throws Exception {
+        try (TestCluster cluster = new TestCluster(directory, HOSTS.toArray(String[]::new))) {
+            VolumeStatus created = cluster.on("a").create("vm1", SIZE, 3);
+            String lost = Objects.requireNonNull(created.primary());
+            String spare = HOSTS.stream()
+                    .filter(it -> !members(created).contains(it))
+                    .findFirst()
+                    .orElseThrow();
+            repair(cluster, created, spare);
+            assertRejected("vm0", () -> cluster.on(spare).delete("vm0"));
+            cluster.on(lost).setReplaceAfter(Duration.ofSeconds(1));
+            await().atMost(TIMEOUT)
+                    .until(() -> Files.readString(cluster.pool(lost).resolve("events.jsonl"))
+                            .contains("cluster set"));
+
+            cluster.crash(lost);
+            VolumeStatus _ = cluster.awaitVolume(
+                    spare, "vm1", it -> it.settled() && !members(it).contains(lost));
+            String[] night = {
+                "host +host %1$s: %1$s is offline".formatted(lost),
+                "failover +volume vm1: the primary moved from %1$s to ., because %1$s did not respond".formatted(lost),
+                "(?s)copying a new replica to %1$s.*the new replica on %1$s is in sync".formatted(spare),
+                "the replica on %s was removed".formatted(lost),
+                "command +on %s: volume delete vm0 failed: cannot delete".formatted(spare)
+            };
+            awaitEvents(spare, night);
+            Peer.Result partial = events(spare, "--since 1h").expectSuccess();
+            assertTrue(partial.errors().contains(lost + " does not respond"), partial::errors);
+            assertFalse(partial.output().contains("cluster set"), partial::output);
+
+            // All hosts restart, and answer without etcd.
+            cluster.etcd.close();
+            awaitEvents(spare, "etcd +hosts? .*: etcd is unavailable");
+            cluster.crash(HOSTS.stream()
+                    .filter(it -> !it.equals(lost) && !it.equals(spare))
+                    .toArray(String[]::new));
+            cluster.stop(spare);
+            for (String host : HOSTS) {
+                var _ = cluster.start(host);
+            }
+            awaitEvents(lost, night);
+            awaitEvents(
+                    lost,
+                    "on %s: cluster set replace-after=1\n".formatted(lost),
+                    "on a: volume create vm1 size=8388608 replicas=3\n",
+                    "repair +volume vm1: repaired damaged data on " + lost,
+                    "host %s: the service has stopped".formatted(spare));
+            filter(lost, spare);
+        }
+    }
+
+    private static void repair(TestCluster cluster, VolumeStatus volume, String host) throws Exception {
+        try (RemoteDevice disk = cluster.open(host, "vm1")) {
+            write(disk, 1);
+        }
+        Path image = cluster.pool(Objects.requireNonNull(volume.primary())).resolve("vm1@" + volume.id() + "/disk.raw");
+        try (var file = new RandomAccessFile(image.toFile(), "rw")) {
+            file.seek(5000);
+            file.writeBytes("rot");
+        }
+        for (long at = 0; at < SIZE; ) {
+            at = cluster.on(host).verify("vm1", at, true).path("endBytes").asLong();
+        }
+    }
+
+    private void filter(String lost, String spare) throws IOException {
+        JsonNode failovers = json(spare, "--kind failover --volume vm1 --host " + lost);
+        assertEquals("vm1", failovers.at("/events/0/volumes/0").asText(), failovers::toString);
+        assertEquals(
+                List.of("failover"),
+                failovers.findValuesAsText("kind").stream().distinct().toList());
+        assertEquals(0, failovers.path("notes").size(), failovers::toString);
+        assertEquals(1, json(spare, "--volume vm0").path("events").size());
+        assertEquals(0, json(spare, "--guest vm1").path("events").size());
+        assertEquals(0, json(spare, "--until 1h").path("events").size());
+        assertEquals(0, json(spare, "--since 2999-01-01").path("events").size());
+        JsonNode newest = json(spare, "--limit 2");
+        assertEquals(2, newest.path("events").size());
+        assertTrue(newest.path("truncated").asBoolean());
+        assertTrue(events(spare, "--kind falover").expectErrorLine().contains("choose one of"));
+        assertTrue(events(spare, "--limit 0").expectErrorLine().contains("between 1 and"));
+        assertTrue(events(spare, "--since yesterday").errors().contains("is not a time"));
+    }
+
+    private void awaitEvents(String host, String... patterns) {
+        await().atMost(TIMEOUT).untilAsserted(() -> {
+            String output = events(host, "--since 1h").expectSuccess().output();
+            for (String pattern : patterns) {
+                assertTrue(Pattern.compile(pattern).matcher(output).find(), pattern + " in\n" + output);
+            }
+        });
+    }
+
+    private JsonNode json(String host, String options) throws IOException {
+        return Json.parse(events(host, options + " --json").expectSuccess().output());
+    }
+
+    private Peer.Result events(String host, String options) {
+        return Tool.run("cluster events %s --monitor unix:%s"
+                .formatted(options, directory.resolve(host + ".control"))
+                .split(" ", -1));
+    }
+}
