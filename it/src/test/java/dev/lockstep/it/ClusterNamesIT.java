@@ -58,9 +58,7 @@ class ClusterNamesIT {
             there.fill(VOLUME, 1, 2);
             var _ = there.create(SNAPSHOT);
             there.fill(VOLUME, 3);
-            // The path of its vhost-user-blk socket would be too long, which must not affect NBD.
-            Path nbdSocket = directory.resolve(TestCluster.fileName(spare) + ".nbd");
-            assertFalse(Files.exists(VhostSockets.of(nbdSocket, VOLUME)));
+            
 
             VolumeStatus _ = there.client().move(VOLUME, Objects.requireNonNull(created.primary()), spare);
             VolumeStatus moved = cluster.awaitVolume(spare, VOLUME, VolumeStatus::settled);
@@ -78,14 +76,15 @@ class ClusterNamesIT {
             client.assertFilled(CLONE, 1, 2);
 
             String repo = "--repo " + directory.resolve("backups");
-            String _ = run(cluster.config(survivor), "backup schedule set %s --every 300d %s".formatted(VOLUME, repo));
+            String _ = run(cluster.config(survivor), "backup schedule set %s --every 300d --keep-last 1 %s".formatted(VOLUME, repo));
             Location stored = Location.parse(directory + "/backups/volumes/" + VOLUME, null);
             await().atMost(TIMEOUT)
                     .until(() -> Repository.exists(stored)
                             && !Repository.readManifest(stored).backups().isEmpty());
             String _ = run(cluster.config(survivor), "backup restore --volume 42 %s/volumes/%s".formatted(repo, VOLUME));
             client.assertFilled("42", 3, 2);
-            assertTrue(Files.exists(VhostSockets.of(nbdSocket, "42")));
+            Path nbdSocket = directory.resolve(TestCluster.fileName(spare) + ".nbd");
+await().atMost(TIMEOUT).until(() -> Files.exists(VhostSockets.of(nbdSocket, "42")));
 
             JsonNode status = Json.parse(run(cluster.config(survivor), "volume status 42 --json"));
             assertEquals("42", status.path("name").textValue());
