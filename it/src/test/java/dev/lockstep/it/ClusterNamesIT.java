@@ -5,7 +5,6 @@ import static dev.lockstep.it.TestCluster.members;
 import static dev.lockstep.it.TestSnapshots.TIMEOUT;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -41,7 +40,8 @@ class ClusterNamesIT {
     Path directory;
 
     private static String run(HostConfig host, String arguments) {
-        return Lockstep.run("%s --monitor %s".formatted(arguments, host.control()).split(" "))
+        return Lockstep.run(
+                        "%s --monitor %s".formatted(arguments, host.control()).split(" "))
                 .expectSuccess()
                 .output();
     }
@@ -58,7 +58,6 @@ class ClusterNamesIT {
             there.fill(VOLUME, 1, 2);
             var _ = there.create(SNAPSHOT);
             there.fill(VOLUME, 3);
-            
 
             VolumeStatus _ = there.client().move(VOLUME, Objects.requireNonNull(created.primary()), spare);
             VolumeStatus moved = cluster.awaitVolume(spare, VOLUME, VolumeStatus::settled);
@@ -76,15 +75,18 @@ class ClusterNamesIT {
             client.assertFilled(CLONE, 1, 2);
 
             String repo = "--repo " + directory.resolve("backups");
-            String _ = run(cluster.config(survivor), "backup schedule set %s --every 300d --keep-last 1 %s".formatted(VOLUME, repo));
+            String _ = run(
+                    cluster.config(survivor),
+                    "backup schedule set %s --every 300d --keep-last 1 %s".formatted(VOLUME, repo));
             Location stored = Location.parse(directory + "/backups/volumes/" + VOLUME, null);
             await().atMost(TIMEOUT)
                     .until(() -> Repository.exists(stored)
                             && !Repository.readManifest(stored).backups().isEmpty());
-            String _ = run(cluster.config(survivor), "backup restore --volume 42 %s/volumes/%s".formatted(repo, VOLUME));
+            String _ =
+                    run(cluster.config(survivor), "backup restore --volume 42 %s/volumes/%s".formatted(repo, VOLUME));
             client.assertFilled("42", 3, 2);
             Path nbdSocket = directory.resolve(TestCluster.fileName(spare) + ".nbd");
-await().atMost(TIMEOUT).until(() -> Files.exists(VhostSockets.of(nbdSocket, "42")));
+            await().atMost(TIMEOUT).until(() -> Files.exists(VhostSockets.of(nbdSocket, "42")));
 
             JsonNode status = Json.parse(run(cluster.config(survivor), "volume status 42 --json"));
             assertEquals("42", status.path("name").textValue());

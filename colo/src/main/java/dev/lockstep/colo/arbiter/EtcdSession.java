@@ -2,6 +2,7 @@ package dev.lockstep.colo.arbiter;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.tls.ReloadedFiles;
@@ -74,11 +75,13 @@ final class EtcdSession implements AutoCloseable {
         HttpClient _ = http.current();
     }
 
+    /// The client uses platform threads. Virtual ones would queue behind the work of all volumes, and
+    /// requests to a healthy etcd would time out.
     private HttpClient newHttpClient() throws IOException {
         HttpClient.Builder builder = HttpClient.newBuilder()
                 .version(HttpClient.Version.HTTP_1_1)
                 .connectTimeout(CONNECT_TIMEOUT)
-                .executor(Thread::startVirtualThread);
+                .executor(IoPool::start);
         Path certificates = options.certificates();
         HttpClient client = certificates == null
                 ? builder.build()

@@ -67,7 +67,8 @@ final class SharedEtcd implements EtcdMirror.Listener {
         this.options = options;
         session = new EtcdSession(options);
         etcd = new Etcd(session, REQUEST_TIMEOUT, session::close);
-        transactions = new TransactionBatcher(etcd);
+        // A client of its own does not queue behind the nodes' reads.
+        transactions = new TransactionBatcher(new Etcd(session, REQUEST_TIMEOUT, () -> {}));
     }
 
     /// Returns the client for these options. The caller calls [#release] once.

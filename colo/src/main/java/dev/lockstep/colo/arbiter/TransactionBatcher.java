@@ -3,15 +3,18 @@ package dev.lockstep.colo.arbiter;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.util.Collection;
 import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.Semaphore;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// Sends the transactions of different volumes as nested transactions of one request.
@@ -22,16 +25,15 @@ final class TransactionBatcher {
     /// By default, etcd accepts 128 operations in a transaction, including those of a nested one.
     private static final int BATCH_MAX = 64;
 
-    /// A transaction. `sending` guards its outcome.
+    /// A transaction. Its outcome is set before `done` is released.
     private static final class Pending {
         final Nonce volume;
         final ObjectNode transaction;
+        final CountDownLatch done = new CountDownLatch(1);
+        boolean succeeded;
 
         @Nullable
-        JsonNode response;
-
-        @Nullable
-        Exception failure;
+        Throwable failure;
 
         Pending(Nonce volume, ObjectNode transaction) {
             this.volume = volume;
@@ -42,8 +44,8 @@ final class TransactionBatcher {
     private final Etcd etcd;
     private final Queue<Pending> queue = new ConcurrentLinkedQueue<>();
 
-    /// Admits one request. It is fair, so the callers of a finished batch return before the next one is sent.
-    private final Semaphore sending = new Semaphore(1, true);
+    /// The transactions that are queued or in flight. The caller that raises it from 0 starts the sender.
+    private final AtomicInteger backlog = new AtomicInteger();
 
     TransactionBatcher(Etcd etcd) {
         this.etcd = etcd;
@@ -55,38 +57,44 @@ final class TransactionBatcher {
     boolean run(Nonce volume, ObjectNode transaction) throws IOException, InterruptedException {
         Pending pending = new Pending(volume, transaction);
         queue.add(pending);
-        sending.acquire();
-        try {
-            while (pending.response == null) {
-                if (pending.failure != null) {
-                    throw new IOException(pending.failure.getMessage(), pending.failure);
-                }
-                sendBatch();
+        if (backlog.getAndIncrement() == 0) {
+            // A virtual thread would queue behind the work of all volumes after each request.
+            IoPool.start(this::sendAll);
+        }
+        pending.done.await();
+        if (pending.failure != null) {
+            throw new IOException(pending.failure.getMessage(), pending.failure);
+        }
+        return pending.succeeded;
+    }
+
+    private void sendAll() {
+        for (int left = backlog.get(); left > 0; ) {
+            // etcd rejects a request that writes a key twice.
+            Map<Nonce, Pending> batch = new LinkedHashMap<>();
+            int wanted = Math.min(left, BATCH_MAX);
+            queue.removeIf(it -> batch.size() < wanted && batch.putIfAbsent(it.volume, it) == null);
+            try {
+                send(batch.values());
+            } catch (IOException | InterruptedException | RuntimeException | Error e) {
+                batch.values().forEach(it -> it.failure = e);
             }
-            return pending.response.path("succeeded").asBoolean();
-        } finally {
-            sending.release();
+            batch.values().forEach(it -> it.done.countDown());
+            left = backlog.addAndGet(-batch.size());
         }
     }
 
-    private void sendBatch() throws IOException, InterruptedException {
-        // etcd rejects a request that writes a key twice.
-        Map<Nonce, Pending> batch = new LinkedHashMap<>();
-        queue.removeIf(it -> batch.size() < BATCH_MAX && batch.putIfAbsent(it.volume, it) == null);
+    private void send(Collection<Pending> batch) throws IOException, InterruptedException {
         ObjectNode request = Json.object();
         ArrayNode operations = request.putArray("success");
-        batch.values().forEach(it -> operations.addObject().set("requestTxn", it.transaction));
-        try {
-            JsonNode responses = etcd.call("kv/txn", request).path("responses");
-            if (responses.size() != batch.size()) {
-                throw new IOException(
-                        "etcd returned %d results for %d transactions".formatted(responses.size(), batch.size()));
-            }
-            Iterator<JsonNode> results = responses.iterator();
-            batch.values().forEach(it -> it.response = results.next().path("response_txn"));
-        } catch (IOException | InterruptedException | RuntimeException e) {
-            batch.values().forEach(it -> it.failure = e);
-            throw e;
+        batch.forEach(it -> operations.addObject().set("requestTxn", it.transaction));
+        JsonNode responses = etcd.call("kv/txn", request).path("responses");
+        if (responses.size() != batch.size()) {
+            throw new IOException(
+                    "etcd returned %d results for %d transactions".formatted(responses.size(), batch.size()));
         }
+        Iterator<JsonNode> results = responses.iterator();
+        batch.forEach(it -> it.succeeded =
+                results.next().path("response_txn").path("succeeded").asBoolean());
     }
 }

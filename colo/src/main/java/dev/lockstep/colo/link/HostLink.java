@@ -2,6 +2,7 @@ package dev.lockstep.colo.link;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.nbd.Address;
@@ -91,6 +92,8 @@ public final class HostLink {
     /// The shortest interval between two exchanges. A lost host is tried once in a tick.
     private static final long INTERVAL_MIN_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
 
+    private static final Duration CONNECT_TURN = Duration.ofMillis(500);
+
     /// Keeps a command below the size limit of a monitor.
     private static final int ADDED_MAX = 2000;
 
@@ -103,6 +106,7 @@ public final class HostLink {
     private final Destination destination;
     private final Set<Poll> polls = ConcurrentHashMap.newKeySet();
     private final Thread thread;
+    private final ConnectQueue connecting = new ConnectQueue(CONNECT_TURN);
 
     /// Whether the next exchange is due at once.
     private final AtomicBoolean hurried = new AtomicBoolean();
@@ -181,6 +185,12 @@ public final class HostLink {
         if (link.askedNanos.stream().anyMatch(asked -> System.nanoTime() - asked > SILENCE_NANOS)) {
             throw new IOException(peer.monitor() + " does not respond");
         }
+    }
+
+    /// Runs an attempt to connect to a peer's volume. If this process polls the peer's host, it waits for its turn.
+    public static <T> T inTurn(Peer peer, ConnectQueue.Attempt<T> attempt) throws BlockException {
+        HostLink link = LINKS.get(new Destination(peer.monitor(), peer.tls()));
+        return link == null ? attempt.run() : link.connecting.run(() -> requireReachable(peer), attempt);
     }
 
     /// Connects to the monitor of a peer's volume, for commands with short replies. If this process polls the peer's

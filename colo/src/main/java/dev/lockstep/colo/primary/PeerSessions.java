@@ -6,6 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.link.HostLink;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Nonce;
@@ -84,7 +85,9 @@ final class PeerSessions {
     /// Connects to the disk of a session's secondary, and replicates all further writes to it.
     AttachedPeer attach(Nonce session, String member) throws BlockException {
         SessionBurst.SHARED.attaching(System.nanoTime());
-        RemoteDevice device = RemoteDevice.open(options(member, session.toString()), cause -> lost(session, cause));
+        RemoteDevice device = HostLink.inTurn(
+                addresses.apply(member),
+                () -> RemoteDevice.open(options(member, session.toString()), cause -> lost(session, cause)));
         lock.lock();
         try {
             if (wanted.containsKey(session) && device.failure() == null && device.size() >= pair.size()) {

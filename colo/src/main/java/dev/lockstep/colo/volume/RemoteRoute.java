@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.LinkJson;
+import dev.lockstep.colo.link.HostLink;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
@@ -90,7 +91,7 @@ final class RemoteRoute implements Route, AutoCloseable {
                 if (open != null) {
                     release(open);
                 }
-                open = connect(offer.token(), disk);
+                open = HostLink.inTurn(peer(), () -> connect(offer.token(), disk));
                 readers.put(disk, open);
                 requireOpen();
             }
@@ -103,6 +104,10 @@ final class RemoteRoute implements Route, AutoCloseable {
     @Override
     public Writer openWriter(String host, Nonce group, long heldTerm) throws BlockException {
         releaseAll(writers.keySet());
+        return HostLink.inTurn(peer(), () -> acquire(host, group, heldTerm));
+    }
+
+    private Writer acquire(String host, Nonce group, long heldTerm) throws BlockException {
         try {
             ObjectNode arguments = Json.object()
                     .put("token", offer.token().toString())
