@@ -7,8 +7,10 @@ import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
@@ -208,6 +210,32 @@ public final class ClusterClient implements AutoCloseable {
     /// Removes a host. Unless forced, it is rejected while the host has replicas, which [#drain] moves away.
     public void remove(String host, boolean force) throws IOException, InterruptedException {
         JsonNode _ = execute("cluster-remove", named(host).put("force", force));
+    }
+
+    /// Returns the volumes that have clients on a host; none if that host or this service cannot report them.
+    public List<String> volumesWithClients(String host) throws IOException, InterruptedException {
+        try {
+            return execute("cluster-client-list", named(host))
+                    .valueStream()
+                    .map(JsonNode::asText)
+                    .toList();
+        } catch (QmpException e) {
+            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
+                return List.of();
+            }
+            throw e;
+        }
+    }
+
+    /// Begins to replace the cluster's key. Unlike other long work, this proceeds only by [#continueKeyRotation].
+    public RotationProgress beginKeyRotation() throws IOException, InterruptedException {
+        return RecordJson.read(execute("cluster-rotate-key", Json.object()), RotationProgress.class);
+    }
+
+    /// Carries out the next step of a rotation, if the hosts are ready for it.
+    public RotationProgress continueKeyRotation(RotationProgress last) throws IOException, InterruptedException {
+        ObjectNode arguments = Json.object().put("key", last.key()).removeNulls();
+        return RecordJson.read(execute("x-rotate-key-step", arguments), RotationProgress.class);
     }
 
     /// Returns the members of the etcd that `cluster init` has configured; none if the cluster uses another.

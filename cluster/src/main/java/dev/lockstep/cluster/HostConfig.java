@@ -1,10 +1,12 @@
 package dev.lockstep.cluster;
 
+import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.nbd.Address;
+import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -25,6 +27,7 @@ import org.jspecify.annotations.Nullable;
 /// @param credential a fingerprint of the key or the authority in `tls`, which must be equal on all hosts
 /// @param heartbeatTimeout how long another host may be silent before its volumes fail over
 /// @param replaceAfter the initial `replace-after`, if this host founds the cluster
+/// @param keys the source of `tls` and `credential` if the key can be rotated; otherwise null
 ///
 /// @hidden
 public record HostConfig(
@@ -41,7 +44,47 @@ public record HostConfig(
         boolean insecure,
         String credential,
         Duration heartbeatTimeout,
-        Duration replaceAfter) {
+        Duration replaceAfter,
+        @Nullable HostKeys keys) {
+    /// Describes a host whose credentials are fixed.
+    public HostConfig(
+            String name,
+            String zone,
+            Path pool,
+            long capacityBytes,
+            Address export,
+            Address listen,
+            Address monitor,
+            @Nullable Address control,
+            ArbiterOptions etcd,
+            PairTls tls,
+            boolean insecure,
+            String credential,
+            Duration heartbeatTimeout,
+            Duration replaceAfter) {
+        this(
+                name,
+                zone,
+                pool,
+                capacityBytes,
+                export,
+                listen,
+                monitor,
+                control,
+                etcd,
+                tls,
+                insecure,
+                credential,
+                heartbeatTimeout,
+                replaceAfter,
+                null);
+    }
+
+    /// Returns the fingerprint of the key that the host uses now.
+    public String currentCredential() throws IOException {
+        return keys == null ? credential : keys.ring().current().fingerprint();
+    }
+
     /// Returns the settings with which this host would found a cluster.
     ///
     /// @throws IllegalArgumentException if `replaceAfter` is out of range

@@ -260,7 +260,8 @@ final class ServerConnection implements Caller {
         } catch (IOException e) {
             return error(new QmpException(String.valueOf(e.getMessage())));
         } catch (RuntimeException e) {
-            LOG.error("{}: a command failed unexpectedly: {}", description, document, e);
+            // The arguments may hold a key or a password.
+            LOG.error("{}: the command {} failed unexpectedly", description, document.path("execute"), e);
             return error(new QmpException("internal error: " + e));
         }
     }

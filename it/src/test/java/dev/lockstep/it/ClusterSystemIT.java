@@ -125,6 +125,13 @@ class ClusterSystemIT {
     }
 
     @Test
+    @SoakOnly
+    @Order(9)
+    void the_key_is_replaced_under_a_guest_and_an_offline_host_returns() {
+        state().rotateKey();
+    }
+
+    @Test
     @Order(30)
     void a_quiesced_snapshot_restores_the_disks_the_firmware_state_and_the_definition() {
         new GuestSnapshotScenarios(all(), uefi).revert();

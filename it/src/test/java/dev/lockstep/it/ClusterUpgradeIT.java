@@ -139,6 +139,8 @@ class ClusterUpgradeIT {
                 refusal = monitor.attempt("volume-create", "{\"name\": \"1st\", \"size\": 4096}")
                         .toString();
                 assertTrue(refusal.matches(".*such a name needs a newer release on (b, )?c;.*"), refusal);
+                refusal = monitor.attempt("cluster-rotate-key", "{}").toString();
+                assertTrue(refusal.matches(".*cannot rotate the key: .*needs a newer release on (b, )?c;.*"), refusal);
             }
         }
     }

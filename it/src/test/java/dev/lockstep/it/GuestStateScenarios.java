@@ -120,6 +120,33 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         assertEquals(boot, guest.bootId(destination));
     }
 
+    /// Replaces the key while a host is off, so that each restart of etcd interrupts its majority.
+    void rotateKey() {
+        Host host = host();
+        Host offline = othersThan(host).getFirst();
+        Guide cluster = Guide.read("cluster");
+        String boot = guest.bootId(host);
+        String keys = "cat /etc/lockstep/cluster.psk";
+        String old = host.run(keys);
+        offline.cutPower();
+        assertContains(
+                othersThan(host).getLast().run(cluster.get("lockstep cluster rotate-key")),
+                "Replaced the cluster's key and etcd's certificates",
+                offline.name() + " was offline");
+        assertFalse(host.run(keys).contains(old));
+        guest.write(host, "rotated");
+
+        offline.powerOn();
+        offline.eventually(
+                "{ lockstep cluster status 2>&1 || :; } | grep 'key was replaced while this host was offline'");
+        assertEquals(
+                offline.name() + " is in the cluster.",
+                offline.run(ClusterSystemIT.joinCommand(host.run(cluster.get("lockstep cluster invite")))));
+        hosts.forEach(each -> each.run("lockstep cluster status --wait"));
+        guest.assertHas(host, "rotated");
+        assertEquals(boot, guest.bootId(host));
+    }
+
     /// Takes an external snapshot, and merges it again.
     void reportExternalSnapshot() {
         Host host = host();

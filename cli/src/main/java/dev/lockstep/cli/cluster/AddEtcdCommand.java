@@ -4,6 +4,11 @@ import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.access.ClusterKey;
+import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.access.SetupFiles;
+import dev.lockstep.cluster.setup.ManagedEtcd;
+import dev.lockstep.cluster.setup.SystemServices;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -32,11 +37,12 @@ final class AddEtcdCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         ServerConfig file = ClusterOption.readDefault();
         Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
-        ClusterKey key = ClusterKey.read(Path.of(InviteCommand.require(file, "--tls-psk")));
+        ClusterKey key =
+                KeyRing.read(Path.of(InviteCommand.require(file, "--tls-psk"))).current();
         String self = HostAddress.parse("monitor", InviteCommand.require(file, "--monitor"), 0)
                 .host();
         boolean isService = SystemServices.manages(directory);
-        if (isService && ManagedEtcd.isUsedBy(file)) {
+        if (isService && EtcdOptions.isManaged(file)) {
             SystemServices.check(true);
         }
         try (ClusterClient client = new ClusterOption().client()) {
@@ -48,7 +54,7 @@ final class AddEtcdCommand implements Callable<Integer> {
                 if (!isService) {
                     System.out.printf(
                             "Added the member %s. To start it, run:%n  %s%n",
-                            own.address(), ManagedEtcd.startCommand(directory));
+                            own.address(), EtcdOptions.startCommand(directory));
                     return 0;
                 }
                 SystemServices.startEtcd(files, ManagedEtcd.settingsFile(directory));

@@ -41,10 +41,14 @@ abstract class ClientCommand implements Callable<Integer> {
 
     @Override
     public final Integer call() throws IOException, InterruptedException {
-        try (ClusterClient client = cluster.client()) {
+        try (ClusterClient client = connect()) {
             run(client);
         }
         return 0;
+    }
+
+    final ClusterClient connect() throws IOException, InterruptedException {
+        return cluster.client();
     }
 
     /// Returns the last word of the command, such as `list`.

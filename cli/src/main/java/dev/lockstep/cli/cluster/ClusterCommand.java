@@ -15,6 +15,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.setup.SystemServices;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
@@ -43,6 +44,8 @@ import picocli.CommandLine.Parameters;
             ClusterCommand.Remove.class,
             ShutdownCommand.class,
             AddEtcdCommand.class,
+            RotateKeyCommand.class,
+            KeyHelperCommand.class,
             ClusterCommand.Configure.class,
             ClusterCommand.Recover.class,
             ServeCommand.class
@@ -59,7 +62,7 @@ public final class ClusterCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: init, join, invite, status, events, drain, resume, remove, shutdown, add-etcd, set, recover or serve");
+                "a command is required: init, join, invite, status, events, drain, resume, remove, shutdown, add-etcd, rotate-key, set, recover or serve");
     }
 
     @Command(
@@ -229,7 +232,9 @@ public final class ClusterCommand implements Callable<Integer> {
             description = {
                 "Move everything off a host, and remove it from the cluster.",
                 "",
-                "Run it on another host. If it is interrupted, the host stays drained; run it again. If the cluster was founded with --etcd-hosts, it also removes the host's member of etcd; see `cluster add-etcd`."
+                "Run it on another host. If it is interrupted, the host stays drained; run it again. If the cluster was founded with --etcd-hosts, it also removes the host's member of etcd; see `cluster add-etcd`.",
+                "",
+                "Clients on that host lose their volumes. The host knows the cluster's key until you run `cluster rotate-key`."
             },
             footer = {"", "Example:", "  lockstep cluster remove delta"})
     static final class Remove extends HostCommand {
@@ -240,6 +245,7 @@ public final class ClusterCommand implements Callable<Integer> {
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
+            warnAboutClients(client);
             if (!force) {
                 drainAndWait(client, true, false);
             }
@@ -262,7 +268,23 @@ public final class ClusterCommand implements Callable<Integer> {
                         "\netcd has %d members left. To replace the removed one, run `lockstep cluster add-etcd` on a further host."
                                 .formatted(after);
             }
+            text += "\nIt still knows the cluster's key. To replace the key, run `lockstep cluster rotate-key`.";
             print(Json.object().put("removed", host), text);
+        }
+
+        /// The drain migrates the guests, unless the removal is forced.
+        private void warnAboutClients(ClusterClient client) throws IOException, InterruptedException {
+            List<String> used = client.volumesWithClients(host);
+            List<String> losing = used.isEmpty()
+                    ? used
+                    : client.status().volumes().stream()
+                            .filter(volume -> used.contains(volume.name()) && (force || volume.guest() == null))
+                            .map(VolumeStatus::name)
+                            .toList();
+            if (!losing.isEmpty()) {
+                printProgress("warning: clients on %s use %s, and lose access; connect them to another host"
+                        .formatted(host, String.join(", ", losing)));
+            }
         }
     }
 

@@ -1,11 +1,18 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.setup.ManagedEtcd;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.nbd.Address;
 import java.nio.file.Path;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Option;
 
@@ -30,6 +37,29 @@ final class EtcdOptions {
             description =
                     "Use TLS with etcd. DIR contains ca-cert.pem and, if etcd requires a client certificate, client-cert.pem and client-key.pem.")
     private @Nullable Path certificates;
+
+    /// Parses the value of `--etcd-hosts`.
+    static ManagedEtcd parseHosts(String text) {
+        List<Address.Tcp> members = Stream.of(text.split(",", -1))
+                .map(String::strip)
+                .map(each -> HostAddress.parse("--etcd-hosts", each, ManagedEtcd.CLIENT_PORT))
+                .toList();
+        if (members.stream().map(Address.Tcp::host).distinct().count() != members.size()) {
+            throw new UsageError("--etcd-hosts names a host twice");
+        }
+        return new ManagedEtcd(members);
+    }
+
+    /// Returns whether a host's configuration names a [ManagedEtcd].
+    static boolean isManaged(ServerConfig file) {
+        String certificates = file.get(CERTIFICATES);
+        return certificates != null && Path.of(certificates).endsWith(EtcdMember.DIRECTORY);
+    }
+
+    /// Returns the shell command that starts a host's member without systemd.
+    static String startCommand(Path directory) {
+        return "(set -a; . %s; exec etcd) &".formatted(OptionFile.quote(ManagedEtcd.settingsFile(directory)));
+    }
 
     /// Returns the given options with their values. Paths are absolute.
     Map<String, String> given() {

@@ -1,6 +1,7 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cluster.setup.HostSetup;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
@@ -32,11 +33,11 @@ final class InitCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         SetupOptions.Host host = options.host(null);
-        HostSetup setup = new HostSetup(host, true);
+        SetupRun setup = new SetupRun(host, new HostSetup(host, true, false));
         setup.run(null);
         setup.report(host.managed() != null && host.managed().members().size() > 1, Optional.empty());
         System.out.println();
-        InviteCommand.print(ClusterOption.readDefault(), List.of());
+        InviteCommand.print(ClusterOption.readDefault(), List.of(), InviteCommand.VALIDITY_DEFAULT);
         return 0;
     }
 }

@@ -1,19 +1,31 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.access.ClusterKey;
+import dev.lockstep.cluster.access.JoinToken;
+import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.setup.ManagedEtcd;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
+import picocli.CommandLine.Option;
 
 /// `lockstep cluster invite`.
 @Command(
@@ -21,37 +33,74 @@ import picocli.CommandLine.Command;
         description = {
             "Print the command with which another host joins this host's cluster.",
             "",
-            "The command contains the cluster's key."
+            "The command contains a token, for which any number of hosts receive the cluster's key until it expires. `cluster rotate-key` ends all tokens."
         },
-        footer = {"", "Example:", "  lockstep cluster invite"})
+        footer = {"", "Example:", "  lockstep cluster invite --valid-for 10m"})
 final class InviteCommand implements Callable<Integer> {
+    static final Duration VALIDITY_DEFAULT = Duration.ofHours(1);
+
+    private static final Duration VALIDITY_MAX = Duration.ofDays(365);
+
+    @Option(
+            names = "--valid-for",
+            paramLabel = "TIME",
+            converter = Converters.Interval.class,
+            description = "How long the token is valid, in seconds or with the unit m, h or d. Default: 1h.")
+    private @Nullable Duration validity;
+
+    @Option(
+            names = "--key",
+            description = "Print the permanent key instead of a token, as a host of an earlier release needs it.")
+    private boolean printsKey;
+
     @Override
     public Integer call() throws IOException, InterruptedException {
+        if (validity != null && printsKey) {
+            throw new UsageError("the key does not expire; pass either --valid-for or --key");
+        }
+        if (validity != null && (validity.toSeconds() < 1 || validity.compareTo(VALIDITY_MAX) > 0)) {
+            throw new UsageError("--valid-for must be between 1 second and %dd".formatted(VALIDITY_MAX.toDays()));
+        }
         ServerConfig file = ClusterOption.readDefault();
         List<EtcdMember> members = List.of();
+        boolean knowsTokens = true;
         try (ClusterClient client = new ClusterOption().client()) {
-            if (client.status().fault() == null) {
+            ClusterStatus status = client.status();
+            knowsTokens = status.hosts().stream()
+                    .noneMatch(host -> host.name().equals(status.host()) && host.leased() && host.version() == null);
+            if (status.fault() == null) {
                 members = client.etcdMembers();
             }
         } catch (IOException e) {
             System.err.println("lockstep cluster invite: warning: no host can join until this host's service responds: "
                     + Failure.sentence(e));
         }
-        print(file, members);
+        if (!knowsTokens && !printsKey) {
+            throw new IOException(
+                    "cannot issue a token: this host's service runs an earlier release; restart it, or pass --key");
+        }
+        print(file, members, printsKey ? null : Objects.requireNonNullElse(validity, VALIDITY_DEFAULT));
         return 0;
     }
 
     /// @param members etcd's present members; none to print the configured ones
-    static void print(ServerConfig file, List<EtcdMember> members) throws IOException {
-        List<String> words = new ArrayList<>(List.of(
-                require(file, "--monitor"),
-                "--key",
-                ClusterKey.read(Path.of(require(file, "--tls-psk"))).hex()));
+    /// @param validity that of the token; null to print the key
+    static void print(ServerConfig file, List<EtcdMember> members, @Nullable Duration validity) throws IOException {
+        KeyRing ring = KeyRing.read(Path.of(require(file, "--tls-psk")));
+        if (ring.other() != null) {
+            throw new IOException("cannot invite a host: the cluster's key is being replaced; complete that with"
+                    + " `lockstep cluster rotate-key`");
+        }
+        ClusterKey key = ring.current();
+        JoinToken token =
+                validity == null ? null : JoinToken.issue(key, Instant.now().plus(validity));
+        List<String> words = new ArrayList<>(List.of(require(file, "--monitor")));
+        words.addAll(token == null ? List.of("--key", key.hex()) : List.of("--token", token.text()));
         String certificates = file.get(EtcdOptions.CERTIFICATES);
-        boolean isManaged = ManagedEtcd.isUsedBy(file);
+        boolean isManaged = EtcdOptions.isManaged(file);
         if (isManaged) {
             ManagedEtcd etcd = members.isEmpty()
-                    ? ManagedEtcd.parse(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""))
+                    ? EtcdOptions.parseHosts(require(file, EtcdOptions.URL).replaceFirst("^etcd://", ""))
                     : ManagedEtcd.of(members);
             words.addAll(List.of("--etcd-hosts", etcd.hosts()));
         } else {
@@ -59,7 +108,11 @@ final class InviteCommand implements Callable<Integer> {
                 Optional.ofNullable(file.get(option)).ifPresent(value -> words.addAll(List.of(option, value)));
             }
         }
-        System.out.println("Run this command on each other host. Keep it secret: its key gives access to all volumes.");
+        System.out.println(
+                token == null
+                        ? "Run this command on each other host. Keep it secret: its key gives access to all volumes."
+                        : "Run this command on each other host. Keep it secret: until %s, its token gives access to all volumes."
+                                .formatted(token.expiry()));
         System.out.println("  lockstep cluster join "
                 + words.stream().map(OptionFile::quote).collect(Collectors.joining(" ")));
         if (!isManaged && (certificates != null || file.get(EtcdOptions.PASSWORD) != null)) {

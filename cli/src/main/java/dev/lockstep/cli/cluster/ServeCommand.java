@@ -6,16 +6,20 @@ import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cli.server.SocketAccess;
 import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.HostKeys;
+import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.VhostSockets;
 import dev.lockstep.cluster.service.ClusterService;
-import dev.lockstep.colo.PairTls;
+import dev.lockstep.cluster.setup.KeyHelper;
+import dev.lockstep.cluster.setup.SystemServices;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.nbd.tls.TlsCredentials;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.Callable;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.LoggerFactory;
@@ -128,6 +132,7 @@ final class ServeCommand implements Callable<Integer> {
     public Integer call() throws IOException, InterruptedException {
         HostConfig config = config();
         return ServerProcess.run(spec.qualifiedName(), () -> {
+            completeKeyFiles(Objects.requireNonNull(config.keys()));
             ClusterService service = ClusterService.start(config);
             socketAccess.applyTo(List.of(export), service::close);
             shareVhostSockets(config.export());
@@ -136,6 +141,15 @@ final class ServeCommand implements Callable<Integer> {
             return new ServerProcess.Server(
                     export.absolute().toString(), service::awaitShutdown, () -> service.stop(stopWait));
         });
+    }
+
+    /// A crash during a rotation of the key may have left a certificate that does not match its private key.
+    private static void completeKeyFiles(HostKeys keys) throws InterruptedException {
+        try {
+            keys.install(keys.ring());
+        } catch (IOException e) {
+            LoggerFactory.getLogger("lockstep.cluster").warn("cannot complete etcd's certificates: {}", e.getMessage());
+        }
     }
 
     /// A failure leaves the NBD socket working.
@@ -170,6 +184,10 @@ final class ServeCommand implements Callable<Integer> {
         if (heartbeatTimeout.isZero()) {
             throw new UsageError("--heartbeat-timeout must be more than 0");
         }
+        ArbiterOptions arbiter = etcd.arbiter();
+        KeyFiles files = SystemServices.keyFiles(
+                keyFile, arbiter.certificates(), monitor instanceof Address.Tcp tcp ? tcp.host() : "");
+        HostKeys keys = new HostKeys(files, KeyHelper.installer(files));
         try {
             HostConfig config = new HostConfig(
                     name,
@@ -180,12 +198,13 @@ final class ServeCommand implements Callable<Integer> {
                     listen,
                     monitor,
                     control,
-                    etcd.arbiter(),
-                    PairTls.preSharedKeys(keyFile, TlsCredentials.PSK_USERNAME_DEFAULT),
+                    arbiter,
+                    keys.tls(),
                     false,
-                    ClusterKey.read(keyFile).fingerprint(),
+                    keys.ring().current().fingerprint(),
                     heartbeatTimeout,
-                    ClusterSettings.REPLACE_AFTER_DEFAULT);
+                    ClusterSettings.REPLACE_AFTER_DEFAULT,
+                    keys);
             var _ = config.toRecord();
             return config;
         } catch (IllegalArgumentException e) {

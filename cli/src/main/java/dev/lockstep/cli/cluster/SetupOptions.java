@@ -2,10 +2,16 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.SocketAccess;
+import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.setup.HostSettings;
+import dev.lockstep.cluster.setup.ManagedEtcd;
+import dev.lockstep.cluster.setup.SystemServices;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -15,6 +21,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Mixin;
@@ -74,34 +81,57 @@ final class SetupOptions {
             String name,
             Address.Tcp self,
             @Nullable ManagedEtcd managed,
-            Map<String, String> options) {
-        /// Returns whether the host runs as the packaged systemd service.
-        boolean isService() {
-            return SystemServices.manages(directory);
+            Map<String, String> options) implements HostSettings {
+        /// The settings that no option of the set-up chooses, so that the operator changes them in the file.
+        private static final Set<String> EDITABLE = Set.of("--export", SocketAccess.GROUP, "--control", "--metrics");
+
+        @Override
+        public Path configFile() {
+            return ClusterOption.defaultFile();
         }
 
-        /// Returns this host's entry in `--etcd-hosts`.
-        Optional<Address.Tcp> etcdMember() {
-            return managed == null ? Optional.empty() : managed.memberAt(self.host());
+        @Override
+        public ClusterClient connect() throws IOException, InterruptedException {
+            return new ClusterOption().client();
         }
 
-        Address.Tcp monitor() {
-            return new Address.Tcp(self.host(), self.port() + 1);
+        @Override
+        public Optional<String> findConflict(boolean joins) throws IOException {
+            Map<String, List<String>> configured = OptionFile.select(configFile(), options.keySet());
+            for (Map.Entry<String, String> option : options.entrySet()) {
+                String key = option.getKey();
+                // An invitation lists etcd's present members, which the service has learned by itself.
+                boolean mayDiffer = EDITABLE.contains(key) || (joins && managed != null && key.equals(EtcdOptions.URL));
+                List<String> values = configured.getOrDefault(key, List.of());
+                if (!mayDiffer && !values.contains(option.getValue())) {
+                    return Optional.of(values.isEmpty() ? "no " + key : key + " " + values.getFirst());
+                }
+            }
+            return Optional.empty();
         }
 
-        String configText() {
+        @Override
+        public String configText() {
             return options.entrySet().stream()
                     .map(option ->
                             "%s = %s\n".formatted(option.getKey().substring(2), OptionFile.quote(option.getValue())))
                     .collect(Collectors.joining("", "# Options of `lockstep cluster serve`\n", ""));
         }
 
-        /// Returns the configuration as the service reads it. The key file must exist.
-        HostConfig config() throws IOException {
+        @Override
+        public HostConfig config() throws IOException {
             return ServeCommand.parse(options.entrySet().stream()
                     .map(option -> option.getKey() + "=" + option.getValue())
                     .toList());
         }
+    }
+
+    /// Takes the name, the address and the pool that the command line lacks from the host's earlier set-up.
+    void fillFrom(ServerConfig file) {
+        name = name == null ? file.get("--name") : name;
+        address = address == null ? file.get("--listen") : address;
+        String configuredPool = file.get("--pool");
+        pool = pool == null && configuredPool != null ? Path.of(configuredPool) : pool;
     }
 
     /// Returns the settings of this host.
@@ -112,13 +142,16 @@ final class SetupOptions {
             throw new UsageError(
                     "pass either --etcd-hosts, to configure etcd on three hosts, or --etcd and its options, to use an existing one");
         }
-        ManagedEtcd managed = etcdHosts == null ? null : ManagedEtcd.parse(etcdHosts);
+        ManagedEtcd managed = etcdHosts == null ? null : EtcdOptions.parseHosts(etcdHosts);
         if (managed != null && other == null && managed.members().size() % 2 == 0) {
             throw new UsageError(
                     "--etcd-hosts has %d addresses, but etcd needs a majority of its members; name 3 or 5 hosts, or 1 for a trial"
                             .formatted(managed.members().size()));
         }
         Address.Tcp self = self(managed, other);
+        if (managed != null && other == null && managed.memberAt(self.host()).isEmpty()) {
+            throw new UsageError("--address is not in --etcd-hosts; run `cluster init` on one of those hosts");
+        }
         Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
         String chosen = name == null ? Files.readString(HOST_NAME).strip().replaceFirst("\\..*", "") : name;
         Map<String, String> options = new LinkedHashMap<>();
@@ -141,7 +174,7 @@ final class SetupOptions {
         options.put("--control", "unix:" + sockets.resolve("cluster.mon"));
         options.put("--listen", self.toString());
         options.put("--monitor", host.monitor().toString());
-        options.put("--tls-psk", directory.resolve(ClusterKey.FILE).toString());
+        options.put("--tls-psk", directory.resolve(KeyRing.FILE).toString());
         options.putAll(etcd.given());
         if (managed != null) {
             options.put(EtcdOptions.URL, managed.url());

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.procedure.ShutdownProcedure;
+import dev.lockstep.cluster.setup.SystemServices;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;

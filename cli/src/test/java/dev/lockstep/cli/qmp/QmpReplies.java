@@ -9,6 +9,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.IoHistory;
+import dev.lockstep.cluster.RotationProgress;
 import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -138,6 +139,10 @@ final class QmpReplies {
         replies.put(
                 "cluster-events",
                 ReplyTable.describe(sample(EventList.class), List.of(EventList.class, ClusterEvent.class)));
+        add.accept(
+                "cluster-rotate-key x-rotate-key-step",
+                ReplyTable.describe(sample(RotationProgress.class), List.of(RotationProgress.class)));
+        replies.put("cluster-client-list", "Reply: a list of names (str).\n");
         replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
         replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
         replies.put("guest-create", "Reply: as for [`guest-migrate`](#guest-migrate).\n");

@@ -12,6 +12,7 @@ public enum Feature {
     GUEST_STATE("replicating a guest's firmware state", 2),
     SCRUBBING("scrubbing", 2),
     EVENTS("recording events", 2),
+    KEY_ROTATION("replacing the key", 2),
     PREFERRED_COPY("--prefer", 2),
     /// Resuming, resizing, the start order, rules between guests, and the coordinated stop.
     GUEST_CONTROL("this command", 2),

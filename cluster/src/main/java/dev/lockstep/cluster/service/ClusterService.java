@@ -53,11 +53,13 @@ public final class ClusterService implements AutoCloseable {
     private final SnapshotPeers snapshotPeers;
     private final SnapshotService snapshots;
     private final BackupService backups;
+    private final LocalKeys keys;
 
     private ClusterService(LocalHost host, NodeHost nodes) {
         this.host = host;
         this.nodes = nodes;
         peers = new Peers(host, nodes.monitor());
+        keys = new LocalKeys(host, peers);
         planning = new Planning(host);
         rebalancer = new Rebalancer(host, nodes, peers);
         clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
@@ -118,7 +120,9 @@ public final class ClusterService implements AutoCloseable {
     }
 
     private void run() throws IOException, InterruptedException {
-        register(new HostCommands(host, peers, workers, guests, snapshots, scheduler).commands());
+        register(new HostCommands(host, peers, workers, guests, snapshots, scheduler, keys).commands());
+        register(keys.commands());
+        register(new KeyRotation(host, peers, keys).commands());
         register(guests.commands());
         register(snapshots.commands());
         register(scheduler.commands());
@@ -139,6 +143,7 @@ public final class ClusterService implements AutoCloseable {
         host.start(nodes, CATALOG_TIMEOUT);
         workers.start();
         sampler.start();
+        keys.start();
         planning.start();
         rebalancer.start();
         creation.start();
@@ -195,6 +200,7 @@ public final class ClusterService implements AutoCloseable {
 
     private void stopDeciding() {
         control.close();
+        keys.close();
         scheduler.close();
         backups.close();
         snapshots.close();

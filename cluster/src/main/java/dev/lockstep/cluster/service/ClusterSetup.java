@@ -1,10 +1,11 @@
 package dev.lockstep.cluster.service;
 
-import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -48,8 +49,10 @@ public final class ClusterSetup {
             throws IOException {
         HostRecord wanted = config.toRecord();
         HostRecord known = catalog.hosts().get(wanted.name());
-        if (joining && !catalog.clusterId().equals(config.toSettings().id())) {
-            throw refusal(wanted, "its key is not that of the cluster in etcd; use the key of the first host");
+        if (joining && !hasKeyOf(catalog, config)) {
+            throw refusal(
+                    wanted,
+                    "its key is not that of the cluster in etcd; run `lockstep cluster invite` on a host of that cluster");
         }
         for (HostRecord other : catalog.hosts().values()) {
             boolean sharesAddress =
@@ -86,6 +89,14 @@ public final class ClusterSetup {
                             .formatted(known.listen()));
         }
         return wanted.withMode(known.mode());
+    }
+
+    /// The cluster's ID is derived from its first key.
+    private static boolean hasKeyOf(Catalog catalog, HostConfig config) throws IOException {
+        Optional<KeyRecord> rotation = KeyRecord.of(catalog);
+        return rotation.isPresent()
+                ? rotation.get().admits(config.currentCredential())
+                : catalog.clusterId().equals(config.toSettings().id());
     }
 
     private static IOException refusal(HostRecord host, String reason) {

@@ -87,6 +87,13 @@ final class EtcdMembers {
     /// Returns, for each member that this host is configured with, the hosts of the cluster at its address. It
     /// works without etcd.
     static List<List<String>> hostsOfMembers(ClusterView view, ArbiterOptions configured) {
+        return addresses(view, configured).stream()
+                .map(it -> hostsAt(view, ip(it.toString())))
+                .toList();
+    }
+
+    /// Returns the client addresses of the members. It works without etcd.
+    static List<Address> addresses(ClusterView view, ArbiterOptions configured) {
         List<Address> members = configured.members();
         try {
             members = view.catalog()
@@ -96,7 +103,7 @@ final class EtcdMembers {
         } catch (IllegalArgumentException _) {
             // The configured addresses stay in use.
         }
-        return members.stream().map(it -> hostsAt(view, ip(it.toString()))).toList();
+        return members;
     }
 
     /// Returns the members; none if the cluster uses an existing etcd.

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -95,6 +96,7 @@ final class HostCommands {
     private final GuestService guests;
     private final SnapshotService snapshots;
     private final Scheduler scheduler;
+    private final LocalKeys keys;
     private final EtcdMembers etcd;
 
     HostCommands(
@@ -103,7 +105,9 @@ final class HostCommands {
             VolumeWorkers workers,
             GuestService guests,
             SnapshotService snapshots,
-            Scheduler scheduler) {
+            Scheduler scheduler,
+            LocalKeys keys) {
+        this.keys = keys;
         this.host = host;
         this.peers = peers;
         this.workers = workers;
@@ -137,6 +141,11 @@ final class HostCommands {
                         "Removes a host from the cluster, and its member from the etcd that `cluster init` has configured.",
                         Remove.class,
                         it -> host.attempt("remove the host", it.name(), () -> remove(it))),
+                new Command<>(
+                        "cluster-client-list",
+                        "Returns the names of the volumes that have clients on a host; none if it does not respond.",
+                        Named.class,
+                        it -> volumesWithClients(it.name())),
                 Command.query(
                         "cluster-etcd-members",
                         "Returns the members of the etcd that `cluster init` has configured; none for another etcd.",
@@ -193,10 +202,29 @@ final class HostCommands {
         String fault = Optional.ofNullable(host.fault(view)).orElse(health.fault());
         return new StatusBuilder(
                         host.withNewestRecords(view), reports, host.config().export())
-                .cluster(host.name(), fault, guests.status(view))
+                .cluster(host.name(), keys.explain(fault), guests.status(view))
                 .withEtcd(health)
+                .withProblems(keys.problems(view))
                 .withSchedules(scheduler.status(view))
                 .withProblems(Rebalancer.problems(view));
+    }
+
+    private JsonNode volumesWithClients(String name) {
+        Catalog catalog = host.store().view().catalog();
+        List<HostRecord> asked = catalog.presentHosts().stream()
+                .filter(it -> it.name().equals(name))
+                .toList();
+        HostReport report = peers.gather(asked, "x-host-report", Json.object(), HostReport.class)
+                .get(name);
+        ArrayNode names = Json.array();
+        catalog.volumes().values().forEach(volume -> {
+            HostReport.VolumeReport use =
+                    report == null ? null : report.volumes().get(volume.id());
+            if (use != null && use.clients() > 0) {
+                names.add(volume.name());
+            }
+        });
+        return names;
     }
 
     private JsonNode etcdMembers() throws IOException, InterruptedException {

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -123,7 +124,7 @@ final class LocalHost implements AutoCloseable {
         ClusterView view = store.view();
         Catalog catalog = view.catalog();
         Catalog stored = store.stored();
-        if (!isMember(view) || !stored.mayPrecede(catalog) || !store.supportsFormat()) {
+        if (!isMember(view) || !stored.mayPrecede(catalog) || !store.supportsFormat() || hasOutdatedKey()) {
             lease.revoke();
         } else if (store.isConnected()) {
             long newer = stored.follows(catalog) ? 0 : Math.max(catalog.version(), stored.version() + 1);
@@ -154,6 +155,23 @@ final class LocalHost implements AutoCloseable {
                 && known.mode() != HostRecord.Mode.REMOVED
                 && known.listen().equals(config.listen().toString())
                 && known.monitor().equals(config.monitor().toString());
+    }
+
+    /// Whether etcd shows that the other hosts no longer accept this host's key.
+    boolean hasOutdatedKey() {
+        try {
+            // During a rotation both change, so the record counts only if the key is the same before and after it.
+            String key = config.currentCredential();
+            ClusterView view = store.view();
+            return view.isCurrent()
+                    && KeyRecord.of(view.catalog())
+                            .filter(it -> !it.admits(key))
+                            .isPresent()
+                    && key.equals(config.currentCredential());
+        } catch (IOException _) {
+            // The service does not start without a key.
+            return false;
+        }
     }
 
     /// Whether this host has joined and holds its lease.

@@ -175,6 +175,9 @@ final class BouncyEngine extends SSLEngine {
     }
 
     private TlsProtocol begun() throws SSLException {
+        if (session.isRevoked()) {
+            throw new SSLException("the key of this connection has been withdrawn");
+        }
         TlsProtocol current = protocol;
         if (current == null) {
             try {

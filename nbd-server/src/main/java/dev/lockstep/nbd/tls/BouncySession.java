@@ -10,6 +10,16 @@ import org.jspecify.annotations.Nullable;
 /// The session of a [BouncyEngine]. It cannot be resumed and stores no values.
 final class BouncySession implements SSLSession {
     private volatile @Nullable Principal peer;
+    private volatile boolean revoked;
+
+    /// Makes the engine fail before it processes another record.
+    void revoke() {
+        revoked = true;
+    }
+
+    boolean isRevoked() {
+        return revoked;
+    }
 
     /// Records the peer's authenticated identity.
     void setPeer(Principal principal) {

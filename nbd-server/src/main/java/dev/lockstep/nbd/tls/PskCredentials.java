@@ -33,11 +33,11 @@ final class PskCredentials implements TlsCredentials {
         this.keys = new ReloadedFiles<>(List.of(file), () -> load(file));
     }
 
-    PskCredentials(byte[] key, Endpoint endpoint) {
+    PskCredentials(byte[] key, Endpoint endpoint, String username) {
         this.file = null;
         this.origin = "memory";
         this.endpoint = endpoint;
-        this.username = PSK_USERNAME_DEFAULT;
+        this.username = username;
         Map<String, byte[]> only = Map.of(username, key.clone());
         this.keys = new ReloadedFiles<>(List.of(), () -> only);
     }
@@ -62,12 +62,12 @@ final class PskCredentials implements TlsCredentials {
         Map<String, byte[]> current = keys.current();
         byte[] own = current.get(username);
         if (endpoint == Endpoint.SERVER) {
-            return PskPeers.server(current);
+            return PskPeers.server(current::get, (_, _, _) -> {});
         }
         if (own == null) {
             throw unknownUser();
         }
-        return PskPeers.client(username, own);
+        return PskPeers.client(username, own, (_, _, _) -> {});
     }
 
     @Override

@@ -3,7 +3,6 @@ package dev.lockstep.nbd.tls;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
-import java.util.Map;
 import java.util.Vector;
 import javax.net.ssl.SSLEngine;
 import org.bouncycastle.tls.AlertDescription;
@@ -16,6 +15,7 @@ import org.bouncycastle.tls.PSKTlsServer;
 import org.bouncycastle.tls.ProtocolVersion;
 import org.bouncycastle.tls.PskIdentity;
 import org.bouncycastle.tls.TlsClientProtocol;
+import org.bouncycastle.tls.TlsContext;
 import org.bouncycastle.tls.TlsFatalAlert;
 import org.bouncycastle.tls.TlsPSKExternal;
 import org.bouncycastle.tls.TlsPSKIdentityManager;
@@ -44,20 +44,34 @@ final class PskPeers {
 
     private PskPeers() {}
 
-    static SSLEngine client(String username, byte[] key) {
+    /// Runs at the end of a successful handshake.
+    interface Completion {
+        /// Records the session.
+        ///
+        /// @throws IOException to reject it
+        void completed(BouncySession session, String identity, TlsContext context) throws IOException;
+    }
+
+    /// A server's keys.
+    interface Secrets {
+        /// Returns the key of an identity; null if there is none.
+        byte @Nullable [] of(String identity);
+    }
+
+    static SSLEngine client(String username, byte[] key, Completion completion) {
         BouncySession session = new BouncySession();
         return new BouncyEngine(true, session, () -> {
             TlsClientProtocol protocol = new TlsClientProtocol();
-            protocol.connect(new Client(session, username, key));
+            protocol.connect(new Client(session, username, key, completion));
             return protocol;
         });
     }
 
-    static SSLEngine server(Map<String, byte[]> keys) {
+    static SSLEngine server(Secrets keys, Completion completion) {
         BouncySession session = new BouncySession();
         return new BouncyEngine(false, session, () -> {
             TlsServerProtocol protocol = new TlsServerProtocol();
-            protocol.accept(new Server(session, keys));
+            protocol.accept(new Server(session, new Keys(keys), completion));
             return protocol;
         });
     }
@@ -76,12 +90,14 @@ final class PskPeers {
         private final BouncySession session;
         private final String username;
         private final byte[] key;
+        private final Completion completion;
 
-        Client(BouncySession session, String username, byte[] key) {
+        Client(BouncySession session, String username, byte[] key, Completion completion) {
             super(BouncyCrypto.SHARED, new BasicTlsPSKIdentity(username.getBytes(StandardCharsets.UTF_8), key.clone()));
             this.session = session;
             this.username = username;
             this.key = key;
+            this.completion = completion;
         }
 
         @Override
@@ -100,7 +116,8 @@ final class PskPeers {
         }
 
         @Override
-        public void notifyHandshakeComplete() {
+        public void notifyHandshakeComplete() throws IOException {
+            completion.completed(session, username, context);
             session.setPeer(new BouncySession.User(username));
         }
     }
@@ -109,13 +126,11 @@ final class PskPeers {
     private static final class Server extends PSKTlsServer {
         private final BouncySession session;
         private final Keys keys;
+        private final Completion completion;
 
-        Server(BouncySession session, Map<String, byte[]> keys) {
-            this(session, new Keys(keys));
-        }
-
-        private Server(BouncySession session, Keys keys) {
+        Server(BouncySession session, Keys keys, Completion completion) {
             super(BouncyCrypto.SHARED, keys);
+            this.completion = completion;
             this.session = session;
             this.keys = keys;
         }
@@ -153,9 +168,10 @@ final class PskPeers {
         }
 
         @Override
-        public void notifyHandshakeComplete() {
+        public void notifyHandshakeComplete() throws IOException {
             String used = keys.used;
             if (used != null) {
+                completion.completed(session, used, context);
                 session.setPeer(new BouncySession.User(used));
             }
         }
@@ -163,10 +179,10 @@ final class PskPeers {
 
     /// A server's keys, and the identity that the handshake selected.
     private static final class Keys implements TlsPSKIdentityManager {
-        private final Map<String, byte[]> keys;
+        private final Secrets keys;
         private @Nullable String used;
 
-        Keys(Map<String, byte[]> keys) {
+        Keys(Secrets keys) {
             this.keys = keys;
         }
 
@@ -178,7 +194,7 @@ final class PskPeers {
         @Override
         public byte @Nullable [] getPSK(byte[] identity) {
             String username = new String(identity, StandardCharsets.UTF_8);
-            byte[] key = keys.get(username);
+            byte[] key = keys.of(username);
             if (key != null) {
                 used = username;
             }

@@ -12,7 +12,7 @@ import org.jspecify.annotations.Nullable;
 /// change. If that fails, an error is logged and the previous contents stay in use.
 ///
 /// Thread-safe. Methods that throw `IOException` may block on file I/O.
-public sealed interface TlsCredentials permits X509Credentials, PskCredentials {
+public sealed interface TlsCredentials permits X509Credentials, PskCredentials, PskSessions.Credentials {
     /// The user name of a client that specifies none.
     String PSK_USERNAME_DEFAULT = "qemu";
 
@@ -72,7 +72,12 @@ public sealed interface TlsCredentials permits X509Credentials, PskCredentials {
 
     /// Returns one pre-shared key for the default user name, such as a key generated for one connection.
     static TlsCredentials pskKey(byte[] key, Endpoint endpoint) {
-        return new PskCredentials(key, endpoint);
+        return pskKey(key, endpoint, PSK_USERNAME_DEFAULT);
+    }
+
+    /// Returns one pre-shared key for a user name.
+    static TlsCredentials pskKey(byte[] key, Endpoint endpoint, String username) {
+        return new PskCredentials(key, endpoint, username);
     }
 
     /// Returns the end that these credentials are for.

@@ -17,6 +17,10 @@ public final class TlsFailure {
 
     private static final String GONE = "the peer disconnected";
 
+    private static final String KEYS_DIFFER = "the pre-shared keys differ";
+
+    private static final String UNKNOWN_KEY = "the server has no pre-shared key for the client's user name";
+
     static final String NOT_TLS = "the peer does not use TLS; configure TLS on both sides or on neither";
 
     private TlsFailure() {}
@@ -47,14 +51,22 @@ public final class TlsFailure {
         return explainAlert(words);
     }
 
+    /// Returns whether a connection has failed because the server does not have the client's pre-shared key.
+    ///
+    /// @param failure one whose message includes the result of [#words]
+    /// @hidden
+    public static boolean isKeyRejection(Throwable failure) {
+        String message = String.valueOf(failure.getMessage());
+        return message.contains(KEYS_DIFFER) || message.contains(UNKNOWN_KEY);
+    }
+
     /// Explains the messages that result from a mismatch in the configuration of the two sides.
     private static String explainAlert(String words) {
         if (words.startsWith("decrypt_error(") || words.startsWith("bad_record_mac(")) {
-            return "the pre-shared keys differ; copy the same key file to both sides (%s)".formatted(words);
+            return KEYS_DIFFER + "; copy the same key file to both sides (%s)".formatted(words);
         }
         if (words.contains("unknown_psk_identity")) {
-            return "the server has no pre-shared key for the client's user name; check --tls-username and the key file"
-                    + " on both sides";
+            return UNKNOWN_KEY + "; check --tls-username and the key file on both sides";
         }
         return words.contains("nrecognized SSL message") ? NOT_TLS : words;
     }

@@ -1,9 +1,9 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.setup;
 
-import dev.lockstep.cli.common.OptionFile;
-import dev.lockstep.cli.common.ServerConfig;
-import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.access.ClusterKey;
+import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
@@ -12,78 +12,54 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Collectors;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// An etcd cluster that `cluster init` and `cluster join` configure on some of the hosts.
 ///
 /// @param members the client addresses; the peer port of each member is the next one
-record ManagedEtcd(List<Address.Tcp> members) {
-    private static final int CLIENT_PORT = 2379;
+///
+/// @hidden
+public record ManagedEtcd(List<Address.Tcp> members) {
+    public static final int CLIENT_PORT = 2379;
 
-    /// Parses the value of `--etcd-hosts`.
-    static ManagedEtcd parse(String text) {
-        List<Address.Tcp> members = Stream.of(text.split(",", -1))
-                .map(String::strip)
-                .map(each -> HostAddress.parse("--etcd-hosts", each, CLIENT_PORT))
-                .toList();
-        if (members.stream().map(Address.Tcp::host).distinct().count() != members.size()) {
-            throw new UsageError("--etcd-hosts names a host twice");
-        }
-        return new ManagedEtcd(members);
-    }
-
-    static ManagedEtcd of(List<EtcdMember> members) {
+    public static ManagedEtcd of(List<EtcdMember> members) {
         return new ManagedEtcd(members.stream().map(EtcdMember::address).toList());
-    }
-
-    /// Returns whether a host's configuration names such an etcd.
-    static boolean isUsedBy(ServerConfig file) {
-        String certificates = file.get(EtcdOptions.CERTIFICATES);
-        return certificates != null && Path.of(certificates).endsWith(EtcdMember.DIRECTORY);
     }
 
     /// Returns the file with a member's settings, as environment variables.
     ///
     /// @param directory the directory of the host's configuration
-    static Path settingsFile(Path directory) {
+    public static Path settingsFile(Path directory) {
         return directory.resolve(EtcdMember.DIRECTORY).resolve("etcd.env");
     }
 
-    /// Returns the shell command that starts a member without systemd.
-    static String startCommand(Path directory) {
-        return "(set -a; . %s; exec etcd) &".formatted(OptionFile.quote(settingsFile(directory)));
-    }
-
     /// Returns the value of `--etcd-hosts`.
-    String hosts() {
+    public String hosts() {
         return members.stream()
                 .map(member -> member.port() == CLIENT_PORT ? member.host() : member.toString())
                 .collect(Collectors.joining(","));
     }
 
     /// Returns the value of `--etcd`.
-    String url() {
+    public String url() {
         return members.stream().map(Address.Tcp::toString).collect(Collectors.joining(",", "etcd://", ""));
     }
 
     /// Returns the member at an IP address.
-    Optional<Address.Tcp> memberAt(String address) {
+    public Optional<Address.Tcp> memberAt(String address) {
         return members.stream().filter(member -> member.host().equals(address)).findFirst();
     }
 
     /// Writes the certificate and the settings of this host's member.
     ///
-    /// @param directory the directory of the host's configuration
+    /// @param directory the directory of the host's configuration; its path has no single quote
     /// @param id the ID with which the member was added to a running etcd; null for a founding member
-    void writeMember(SetupFiles files, Path directory, ClusterKey key, Address.Tcp self, @Nullable String id)
+    public void writeMember(SetupFiles files, Path directory, ClusterKey key, Address.Tcp self, @Nullable String id)
             throws IOException {
         boolean isService = SystemServices.manages(directory);
         Path certificates = directory.resolve(EtcdMember.DIRECTORY);
-        EtcdCertificates issuer = new EtcdCertificates(key, self.host());
-        files.write(certificates.resolve("server-cert.pem"), issuer.hostCertificate());
-        files.writeSecret(
-                certificates.resolve("server-key.pem"), issuer.hostKey(), isService ? SystemServices.ETCD_GROUP : null);
+        SystemServices.keyFiles(directory.resolve(KeyRing.FILE), certificates, self.host())
+                .writeMember(files, key);
         files.write(
                 settingsFile(directory),
                 settings(self, key, id, certificates, isService ? SystemServices.ETCD_DATA : certificates));
@@ -114,7 +90,7 @@ record ManagedEtcd(List<Address.Tcp> members) {
             values.put(prefix + "CLIENT_CERT_AUTH", true);
         }
         return values.entrySet().stream()
-                .map(each -> "ETCD_%s=%s\n".formatted(each.getKey(), OptionFile.quote(each.getValue())))
+                .map(each -> "ETCD_%s='%s'\n".formatted(each.getKey(), each.getValue()))
                 .collect(Collectors.joining());
     }
 

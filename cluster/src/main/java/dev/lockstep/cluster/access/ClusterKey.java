@@ -1,39 +1,40 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.access;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.nbd.tls.TlsCredentials;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Path;
 import java.security.GeneralSecurityException;
+import java.security.MessageDigest;
 import java.security.SecureRandom;
 import java.util.HexFormat;
-import java.util.List;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
+import org.jspecify.annotations.Nullable;
 
 /// The secret that all hosts of a cluster share. It is the pre-shared key of their TLS connections.
-final class ClusterKey {
-    /// The name of the key file, beside the host's configuration.
-    static final String FILE = "cluster.psk";
-
+///
+/// @hidden
+public final class ClusterKey {
     private static final int BYTES = 32;
     private static final int FINGERPRINT_BYTES = 4;
 
     private final byte[] bytes;
+    private final String fingerprint;
 
     private ClusterKey(byte[] bytes) {
         this.bytes = bytes;
+        fingerprint = HexFormat.of().formatHex(derive("lockstep cluster fingerprint"), 0, FINGERPRINT_BYTES);
     }
 
-    static ClusterKey generate() {
+    public static ClusterKey generate() {
         byte[] bytes = new byte[BYTES];
         new SecureRandom().nextBytes(bytes);
         return new ClusterKey(bytes);
     }
 
     /// Parses the hexadecimal form.
-    static ClusterKey parse(String text) throws IOException {
+    public static ClusterKey parse(String text) throws IOException {
         String digits = TextFile.strip(text);
         if (!digits.matches("\\p{XDigit}{%d}".formatted(2 * BYTES))) {
             throw new IOException(("the key is not %d hexadecimal digits; copy the whole command that"
@@ -43,27 +44,15 @@ final class ClusterKey {
         return new ClusterKey(HexFormat.of().parseHex(digits));
     }
 
-    /// Reads a file that holds [#fileText].
-    static ClusterKey read(Path file) throws IOException {
-        List<TextFile.Line> lines = TextFile.read(file).statements("#");
-        try {
-            return parse(lines.size() == 1 ? lines.getFirst().text().replaceAll("\\s#.*|^[^:]*:", "") : "");
-        } catch (IOException e) {
-            throw new IOException(
-                    "%s does not hold exactly one key of a cluster; copy it from another host".formatted(file), e);
-        }
-    }
-
-    String hex() {
+    public String hex() {
         return HexFormat.of().formatHex(bytes);
     }
 
-    /// Returns the content of a file for `--tls-psk`.
-    String fileText() {
-        return TlsCredentials.PSK_USERNAME_DEFAULT + ":" + hex() + "\n";
+    byte[] bytes() {
+        return bytes.clone();
     }
 
-    TlsCredentials clientCredentials() {
+    public TlsCredentials clientCredentials() {
         return TlsCredentials.pskKey(bytes, TlsCredentials.Endpoint.CLIENT);
     }
 
@@ -79,7 +68,22 @@ final class ClusterKey {
     }
 
     /// Returns a short public name of the key.
-    String fingerprint() {
-        return HexFormat.of().formatHex(derive("lockstep cluster fingerprint"), 0, FINGERPRINT_BYTES);
+    public String fingerprint() {
+        return fingerprint;
+    }
+
+    @Override
+    public boolean equals(@Nullable Object other) {
+        return other instanceof ClusterKey key && MessageDigest.isEqual(bytes, key.bytes);
+    }
+
+    @Override
+    public int hashCode() {
+        return fingerprint.hashCode();
+    }
+
+    @Override
+    public String toString() {
+        return "key " + fingerprint;
     }
 }

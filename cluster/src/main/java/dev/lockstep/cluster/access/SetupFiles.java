@@ -1,4 +1,4 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.access;
 
 import dev.lockstep.block.DirectorySync;
 import java.io.IOException;
@@ -15,12 +15,14 @@ import org.jspecify.annotations.Nullable;
 
 /// Creates the files of a host's set-up, and removes them again if the set-up fails. Each file appears whole or not
 /// at all, also after a power failure. [#undo] may run on a shutdown hook.
-final class SetupFiles {
+///
+/// @hidden
+public final class SetupFiles {
     /// The files and directories that did not exist before, the newest first.
     private final Deque<Path> created = new ConcurrentLinkedDeque<>();
 
     /// Creates a directory and its missing parents.
-    void createDirectory(Path directory) throws IOException {
+    public void createDirectory(Path directory) throws IOException {
         if (Files.isDirectory(directory)) {
             return;
         }
@@ -32,14 +34,14 @@ final class SetupFiles {
     }
 
     /// Writes a file that all users may read.
-    void write(Path file, String text) throws IOException {
+    public void write(Path file, String text) throws IOException {
         write(file, text, "rw-r--r--", null);
     }
 
     /// Writes a file that only its owner and the members of `group` may read.
     ///
     /// @param group null for none
-    void writeSecret(Path file, String text, @Nullable String group) throws IOException {
+    public void writeSecret(Path file, String text, @Nullable String group) throws IOException {
         write(file, text, group == null ? "rw-------" : "rw-r-----", group);
     }
 
@@ -68,12 +70,12 @@ final class SetupFiles {
     }
 
     /// Records a file that other code has created.
-    void addCreated(Path file) {
+    public void addCreated(Path file) {
         created.push(file);
     }
 
     /// Removes what was created. A directory that has other files by now is kept.
-    void undo() throws IOException {
+    public void undo() throws IOException {
         for (Path path = created.poll(); path != null; path = created.poll()) {
             try {
                 Files.deleteIfExists(path);

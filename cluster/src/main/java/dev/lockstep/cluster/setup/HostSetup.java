@@ -1,13 +1,12 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.setup;
 
-import dev.lockstep.cli.common.ClusterOption;
-import dev.lockstep.cli.common.Failure;
-import dev.lockstep.cli.common.OptionFile;
-import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.ClusterKey;
+import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.service.ClusterSetup;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
@@ -18,7 +17,6 @@ import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
@@ -27,21 +25,33 @@ import org.jspecify.annotations.Nullable;
 /// Sets up this host as the first or a further host of a cluster.
 ///
 /// The configuration file is written after all checks, and nothing is started before it exists. A set-up that fails
-/// removes its files. One that is killed is completed by the same command, which also prepares a replaced pool.
-final class HostSetup {
+/// removes its files. One that is killed is completed by the same command, which also prepares a replaced pool, and
+/// gives the new key to a host that has missed a rotation.
+///
+/// @hidden
+public final class HostSetup {
     private static final Duration REGISTRATION_TIMEOUT = Duration.ofSeconds(30);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
 
-    private final SetupOptions.Host host;
-    private final Path configFile = ClusterOption.defaultFile();
+    private final HostSettings host;
+    private final Path configFile;
     private final SetupFiles files = new SetupFiles();
 
     /// Whether the set-up configures and starts a member of etcd.
     private final boolean runsEtcd;
 
+    /// Whether the cluster has or has had this host, whose key may then be replaced.
+    private final boolean isKnown;
+
+    private boolean replacesKey;
+
+    /// Changes nothing yet.
+    ///
     /// @param mayFoundEtcd false if etcd is running and does not await a member on this host
-    HostSetup(SetupOptions.Host host, boolean mayFoundEtcd) {
+    public HostSetup(HostSettings host, boolean mayFoundEtcd, boolean isKnown) {
+        configFile = host.configFile();
         this.host = host;
+        this.isKnown = isKnown;
         // A repeated set-up keeps the member that the host has, which `cluster add-etcd` may have configured.
         runsEtcd = Files.exists(configFile)
                 ? Files.exists(etcdSettings())
@@ -51,7 +61,7 @@ final class HostSetup {
     /// Sets the host up, and starts its services if it is packaged.
     ///
     /// @param given the key of the cluster to join; null to found a cluster
-    void run(@Nullable ClusterKey given) throws IOException, InterruptedException {
+    public void run(@Nullable ClusterKey given) throws IOException, InterruptedException {
         if (host.isService()) {
             SystemServices.check(runsEtcd);
         }
@@ -72,15 +82,14 @@ final class HostSetup {
 
     private void runLocked(@Nullable ClusterKey given) throws IOException, InterruptedException {
         boolean isRepeat = Files.exists(configFile);
-        ClusterKey key = isRepeat ? configuredKey(given) : given == null ? ClusterKey.generate() : given;
-        Thread onSignal = Thread.ofPlatform().name("set-up interrupted").unstarted(this::interrupted);
-        Runtime.getRuntime().addShutdownHook(onSignal);
+        KeyRing keys =
+                isRepeat ? configuredKeys(given) : new KeyRing(given == null ? ClusterKey.generate() : given, null);
         try {
-            writeCredentials(key, isRepeat);
+            writeCredentials(keys, isRepeat);
             HostConfig config = host.config();
             if (!isRepeat) {
                 checkPorts();
-                checkEtcd(config, given == null);
+                checkEtcd(config);
             }
             preparePool(config);
             if (!isRepeat) {
@@ -94,41 +103,39 @@ final class HostSetup {
                 files.undo();
             }
             throw e;
-        } finally {
-            Runtime.getRuntime().removeShutdownHook(onSignal);
         }
     }
 
-    /// Runs on a shutdown hook.
-    private void interrupted() {
-        try {
-            if (Files.notExists(configFile)) {
-                files.undo();
-            }
-        } catch (IOException e) {
-            System.err.println("lockstep cluster: " + Failure.sentence(e));
+    /// Removes the files of a set-up that has not written the configuration yet. May run on a shutdown hook.
+    public void abandon() throws IOException {
+        if (Files.notExists(configFile)) {
+            files.undo();
         }
-        System.err.println("lockstep cluster: interrupted; run the same command again to set this host up");
     }
 
-    /// Returns the key of an earlier run with the same options.
-    private ClusterKey configuredKey(@Nullable ClusterKey given) throws IOException {
-        ClusterKey key = ClusterKey.read(host.directory().resolve(ClusterKey.FILE));
-        if (given != null && !given.hex().equals(key.hex())) {
-            throw conflict("another key");
-        }
-        Map<String, List<String>> configured =
-                OptionFile.select(configFile, host.options().keySet());
-        for (Map.Entry<String, String> option : host.options().entrySet()) {
-            // An invitation lists etcd's present members, which the service has learned by itself.
-            boolean mayDiffer =
-                    given != null && host.managed() != null && option.getKey().equals(EtcdOptions.URL);
-            List<String> values = configured.getOrDefault(option.getKey(), List.of());
-            if (!mayDiffer && !values.contains(option.getValue())) {
-                throw conflict(values.isEmpty() ? "no " + option.getKey() : option.getKey() + " " + values.getFirst());
+    public boolean runsEtcd() {
+        return runsEtcd;
+    }
+
+    public boolean hasReplacedKey() {
+        return replacesKey;
+    }
+
+    /// Checks that an earlier run had the same options, and returns the keys that the host should have.
+    private KeyRing configuredKeys(@Nullable ClusterKey given) throws IOException {
+        KeyRing keys = KeyRing.read(host.directory().resolve(KeyRing.FILE));
+        if (given != null && !given.equals(keys.current())) {
+            if (!isKnown) {
+                throw conflict("another key");
             }
+            keys = new KeyRing(given, null);
+            replacesKey = true;
         }
-        return key;
+        Optional<String> setting = host.findConflict(given != null);
+        if (setting.isPresent()) {
+            throw conflict(setting.get());
+        }
+        return keys;
     }
 
     private IOException conflict(String setting) {
@@ -138,20 +145,17 @@ final class HostSetup {
                         .formatted(configFile, setting));
     }
 
-    private void writeCredentials(ClusterKey key, boolean isRepeat) throws IOException {
-        String group = host.isService() ? SystemServices.USER : null;
-        files.writeSecret(host.directory().resolve(ClusterKey.FILE), key.fileText(), group);
+    private void writeCredentials(KeyRing keys, boolean isRepeat) throws IOException {
         ManagedEtcd managed = host.managed();
-        if (managed == null) {
-            return;
-        }
-        Path directory = host.directory().resolve(EtcdMember.DIRECTORY);
-        EtcdCertificates certificates = new EtcdCertificates(key, host.self().host());
-        files.write(directory.resolve("ca-cert.pem"), certificates.authorityCertificate());
-        files.write(directory.resolve("client-cert.pem"), certificates.hostCertificate());
-        files.writeSecret(directory.resolve("client-key.pem"), certificates.hostKey(), group);
-        if (runsEtcd && !isRepeat) {
-            managed.writeMember(files, host.directory(), key, host.etcdMember().orElseThrow(), null);
+        Path certificates = managed == null ? null : host.directory().resolve(EtcdMember.DIRECTORY);
+        SystemServices.keyFiles(
+                        host.directory().resolve(KeyRing.FILE),
+                        certificates,
+                        host.self().host())
+                .write(files, keys);
+        if (managed != null && runsEtcd && !isRepeat) {
+            managed.writeMember(
+                    files, host.directory(), keys.current(), host.etcdMember().orElseThrow(), null);
         }
     }
 
@@ -173,11 +177,8 @@ final class HostSetup {
     }
 
     /// Checks an existing etcd. One of `--etcd-hosts` may have no quorum yet, and only this cluster's key opens it.
-    private void checkEtcd(HostConfig config, boolean founds) throws IOException, InterruptedException {
+    private void checkEtcd(HostConfig config) throws IOException, InterruptedException {
         if (host.managed() != null) {
-            if (founds && host.etcdMember().isEmpty()) {
-                throw new UsageError("--address is not in --etcd-hosts; run `cluster init` on one of those hosts");
-            }
             return;
         }
         try {
@@ -231,37 +232,10 @@ final class HostSetup {
         }
     }
 
-    /// Prints how to start the host, or else waits until its service has registered and prints the result.
-    ///
-    /// @param needsOthers whether etcd cannot have a quorum yet
-    /// @param inviter the host that this one has joined, which may have had no quorum until now
-    void report(boolean needsOthers, Optional<String> inviter) throws IOException, InterruptedException {
-        if (!host.isService()) {
-            System.out.printf(
-                    "Wrote the configuration of %s to %s. To start the host, run:%n", host.name(), host.directory());
-            if (runsEtcd) {
-                System.out.println("  " + ManagedEtcd.startCommand(host.directory()));
-            }
-            System.out.printf("  lockstep cluster serve --config %s%n", OptionFile.quote(configFile));
-        } else if (needsOthers) {
-            System.out.printf(
-                    "Started %s on %s. The cluster forms when a majority of the etcd hosts has joined.%n",
-                    SystemServices.UNIT, host.name());
-        } else {
-            String fault = awaitRegistration(
-                    Stream.concat(Stream.of(host.name()), inviter.stream()).toList());
-            System.out.println(
-                    fault == null
-                            ? host.name() + " is in the cluster."
-                            : "Started %s on %s, but it is not in the cluster yet: %s. It keeps trying; see `lockstep cluster status`."
-                                    .formatted(SystemServices.UNIT, host.name(), fault));
-        }
-    }
-
     /// Waits until hosts are in the catalog and hold their leases. Returns null if they do, and otherwise the cause.
-    private static @Nullable String awaitRegistration(List<String> hosts) throws IOException, InterruptedException {
+    public @Nullable String awaitRegistration(List<String> hosts) throws IOException, InterruptedException {
         long deadline = System.nanoTime() + REGISTRATION_TIMEOUT.toNanos();
-        try (ClusterClient client = new ClusterOption().client()) {
+        try (ClusterClient client = host.connect()) {
             while (true) {
                 ClusterStatus status = client.status();
                 List<String> missing = hosts.stream()

@@ -1,7 +1,9 @@
-package dev.lockstep.cli.cluster;
+package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.access.KeyFiles;
+import dev.lockstep.cluster.access.SetupFiles;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.FileSystems;
@@ -9,17 +11,22 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.UserPrincipalNotFoundException;
 import java.util.List;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
 
 /// Configures and starts the systemd services of a host on which the package is installed. Needs root.
-final class SystemServices {
-    static final String UNIT = "lockstep@cluster";
+///
+/// @hidden
+public final class SystemServices {
+    public static final String UNIT = "lockstep@cluster";
     static final String USER = "lockstep";
-    static final String CLIENT_GROUP = "lockstep-clients";
+    public static final String CLIENT_GROUP = "lockstep-clients";
     static final String ETCD_GROUP = "etcd";
-    static final Path DATA = Path.of("/var/lib/lockstep");
+    public static final Path DATA = Path.of("/var/lib/lockstep");
     static final Path ETCD_DATA = Path.of("/var/lib/etcd");
-    static final Path SOCKETS = Path.of("/run/lockstep");
+    public static final Path SOCKETS = Path.of("/run/lockstep");
 
+    private static final Path CONFIGURATION = Path.of("/etc/lockstep");
     private static final Path UNITS = Path.of("/etc/systemd/system");
     private static final Path ETCD_DEFAULTS = Path.of("/etc/default/etcd");
     private static final String QEMU_USER = "libvirt-qemu";
@@ -27,12 +34,27 @@ final class SystemServices {
     private SystemServices() {}
 
     /// Returns whether the host with this directory of configuration files runs under systemd.
-    static boolean manages(Path directory) {
-        return directory.equals(ServerConfig.SYSTEM_DIRECTORY);
+    public static boolean manages(Path directory) {
+        return directory.equals(CONFIGURATION);
+    }
+
+    /// Returns the files of a host's keys.
+    ///
+    /// @param certificates the value of `--etcd-certificates`; null for none
+    /// @param address the host's IP address
+    public static KeyFiles keyFiles(Path keyFile, @Nullable Path certificates, String address) {
+        boolean isPackaged =
+                manages(Objects.requireNonNull(keyFile.toAbsolutePath().getParent()));
+        return new KeyFiles(
+                keyFile,
+                certificates != null && certificates.endsWith(EtcdMember.DIRECTORY) ? certificates : null,
+                address,
+                isPackaged ? USER : null,
+                isPackaged ? ETCD_GROUP : null);
     }
 
     /// Checks that the services can be set up, and changes nothing.
-    static void check(boolean runsEtcd) throws IOException {
+    public static void check(boolean runsEtcd) throws IOException {
         if (!Files.isWritable(UNITS) || !Files.isDirectory(Path.of("/run/systemd/system"))) {
             throw new IOException("cannot set up the service: this needs root and systemd. Run the command as root,"
                     + " or set LOCKSTEP_CONFIG_DIR to only write the configuration there");
@@ -57,7 +79,8 @@ final class SystemServices {
     /// Lets the service write a pool.
     ///
     /// @param added the files that the set-up has put there
-    static void grantPool(SetupFiles files, Path pool, List<Path> added) throws IOException, InterruptedException {
+    public static void grantPool(SetupFiles files, Path pool, List<Path> added)
+            throws IOException, InterruptedException {
         for (Path entry : added) {
             run("chown", USER + ":", "--", entry.toString());
         }
@@ -77,7 +100,7 @@ final class SystemServices {
     }
 
     /// Makes Debian's etcd use a file of settings, and restarts it.
-    static void startEtcd(SetupFiles files, Path settings) throws IOException, InterruptedException {
+    public static void startEtcd(SetupFiles files, Path settings) throws IOException, InterruptedException {
         files.write(UNITS.resolve("etcd.service.d/lockstep.conf"), """
                 [Unit]
                 After=network-online.target
@@ -91,11 +114,16 @@ final class SystemServices {
                 """.formatted(settings));
         run("systemctl", "daemon-reload");
         run("systemctl", "enable", "etcd");
+        restartEtcd();
+    }
+
+    /// Returns when the new process has started, which may be before it has joined the others.
+    static void restartEtcd() throws IOException, InterruptedException {
         run("systemctl", "restart", "etcd");
     }
 
     /// Starts the host's service, and returns when it accepts clients.
-    static void start(SetupFiles files, Path config) throws IOException, InterruptedException {
+    public static void start(SetupFiles files, Path config) throws IOException, InterruptedException {
         files.write(config.resolveSibling("cluster.conf"), "COMMAND=\"cluster serve --config %s\"\n".formatted(config));
         if (hasUser(QEMU_USER)) {
             run("usermod", "-aG", CLIENT_GROUP, QEMU_USER);
@@ -114,12 +142,12 @@ final class SystemServices {
     }
 
     /// Stops and disables the host's service.
-    static void stop() throws IOException, InterruptedException {
+    public static void stop() throws IOException, InterruptedException {
         run("systemctl", "disable", "--now", UNIT);
     }
 
     /// Makes systemd and etcd return to their own settings, after the files of a set-up are removed.
-    static void reload(boolean restartsEtcd) throws IOException, InterruptedException {
+    public static void reload(boolean restartsEtcd) throws IOException, InterruptedException {
         run("systemctl", "daemon-reload");
         if (restartsEtcd) {
             run("systemctl", "try-restart", "--no-block", "etcd");
