@@ -272,6 +272,8 @@ class SnapshotImportTest {
         holder.take("a");
         holder.write(needed ? SIZE / 2 : 0, SIZE / 2);
         holder.take("b");
+        // An entry has one checksum, so the damaged one must hold nothing else.
+        holder.write(0, CLUSTER);
         holder.write(0, SIZE);
         holder.take("c");
         flip(holderFiles, holder.device, "b");
