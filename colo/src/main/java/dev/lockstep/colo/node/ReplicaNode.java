@@ -57,6 +57,7 @@ public final class ReplicaNode implements Side {
 
     private final NodeOptions options;
     private final Closer resources;
+    private final Semaphore releasing = new Semaphore(1);
     private final ColoMonitor monitor;
     private final PairNodes nodes;
     private final NodeExecutor executor;
@@ -447,8 +448,11 @@ public final class ReplicaNode implements Side {
     }
 
     /// Two threads that took turns at the stack would close a disk while the path above it still drains.
-    private synchronized void release() throws IOException {
-        resources.close();
+    private void release() throws IOException {
+        releasing.acquireUninterruptibly();
+        try (Closeable _ = releasing::release) {
+            resources.close();
+        }
     }
 
     /// Stops cleanly, or fails after three I/O time-outs and at least 30 s. The commit of a failover is always awaited.
