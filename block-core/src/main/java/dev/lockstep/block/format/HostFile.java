@@ -223,6 +223,20 @@ public final class HostFile {
                         .formatted(description(), what));
     }
 
+    /// Returns an exception for data that the metadata places past the end of the file. That is corruption, unless
+    /// the file has a size limit: a volume that is still to be extended can hold the start of an intact image.
+    ///
+    /// @param what names the data and its offset
+    public BlockException beyondEnd(String what) {
+        if (file.device() instanceof Resizable device && device.hasSizeLimit()) {
+            return new BlockException(
+                    Kind.NO_SPACE,
+                    "%s: %s, beyond the end of the device; extend and reopen it, or run 'lockstep img check'"
+                            .formatted(description(), what));
+        }
+        return corrupt(what + ", beyond the end of the file");
+    }
+
     /// Returns an exception for an attempt to open a read-only kind of image for writing.
     ///
     /// @param kind describes the image, such as "a differencing VHD"

@@ -44,6 +44,13 @@ public interface Resizable {
         return false;
     }
 
+    /// Whether only the operator can make the device larger, as with a host block device or a part of a file.
+    ///
+    /// @hidden
+    default boolean hasSizeLimit() {
+        return growsWithStaleData();
+    }
+
     /// Whether the device behind a gate preallocates when it grows.
     static boolean growsAhead(Gate gate) {
         return gate.device() instanceof Resizable below && below.growsAhead();

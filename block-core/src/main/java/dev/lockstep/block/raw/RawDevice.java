@@ -164,6 +164,11 @@ public final class RawDevice implements BlockDevice, Resizable, Located {
     }
 
     @Override
+    public boolean hasSizeLimit() {
+        return !whole || (file.device() instanceof Resizable below && below.hasSizeLimit());
+    }
+
+    @Override
     public void grow(long bytes) throws BlockException {
         if (!whole) {
             Resizable.super.grow(bytes);

@@ -358,13 +358,11 @@ public final class Mappings {
         long first = geometry.cluster(host);
         long count = geometry.cluster(host + length - 1) - first + 1;
         if (first << geometry.clusterBits() >= file.size() || places.touches(first, count)) {
-            throw file.corrupt("the guest's cluster at 0x%x lies at 0x%x, %s"
-                    .formatted(
-                            geometry.clusterStart(offset),
-                            geometry.clusterStart(host),
-                            places.touches(first, count)
-                                    ? "which overlaps a metadata table"
-                                    : "beyond the end of the file"));
+            String what = "the guest's cluster at 0x%x lies at 0x%x"
+                    .formatted(geometry.clusterStart(offset), geometry.clusterStart(host));
+            throw places.touches(first, count)
+                    ? file.corrupt(what + ", which overlaps a metadata table")
+                    : file.beyondEnd(what);
         }
     }
 
