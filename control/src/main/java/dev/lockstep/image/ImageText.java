@@ -74,9 +74,7 @@ public final class ImageText {
         Options rest = tree.without("filename");
         if (NAMED_BY_PROTOCOL.contains(driver)
                 && new Option.Text(driver).equals(protocol(name).find("driver"))) {
-            Map<String, Option> merged = new LinkedHashMap<>(protocol(name).values());
-            merged.putAll(rest.values());
-            return new Options(merged);
+            return merged(protocol(name), rest);
         }
         boolean isFormat = driver.equals("raw") || Formats.isFormat(driver);
         String role = switch (driver) {
@@ -99,11 +97,26 @@ public final class ImageText {
             return value;
         }
         if (tree.find("driver") == null && tree.find("filename") instanceof Option.Text(String name)) {
-            Map<String, Option> merged = new LinkedHashMap<>(protocol(name).values());
-            merged.putAll(tree.without("filename").values());
-            return new Options(merged);
+            return merged(protocol(name), tree.without("filename"));
         }
         return completed(tree);
+    }
+
+    /// Adds explicit options to those that a file name stands for. A child that has a driver of its own replaces the
+    /// named one; other options of a child are added to it.
+    private static Options merged(Options named, Options explicit) {
+        Map<String, Option> values = new LinkedHashMap<>(named.values());
+        explicit.values()
+                .forEach((key, value) -> values.put(
+                        key,
+                        value instanceof Options more
+                                        && more.find("driver") == null
+                                        && more.find("filename") == null
+                                        && values.get(key) instanceof Options child
+                                        && child.find("driver") != null
+                                ? merged(child, more)
+                                : value));
+        return new Options(values);
     }
 
     /// Returns the protocol node for a file name.

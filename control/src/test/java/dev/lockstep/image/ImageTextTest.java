@@ -39,6 +39,17 @@ class ImageTextTest {
     }
 
     @Test
+    void options_of_a_child_are_added_to_those_of_its_file_name() {
+        Options expected = tree("driver=blkdebug,config=,image.driver=null-co,image.read-zeroes=on");
+        assertEquals(
+                expected, ImageText.parseOptions("driver=blkdebug,filename=blkdebug::null-co://,image.read-zeroes=on"));
+        assertEquals(
+                expected,
+                ImageText.parseOptions("driver=raw,file.filename=blkdebug::null-co://,file.image.read-zeroes=on")
+                        .find("file"));
+    }
+
+    @Test
     void a_file_name_determines_the_protocol() {
         assertEquals(tree("file.driver=file,file.filename=a b"), ImageText.parse("a b"));
         assertEquals(tree("file.driver=file,file.filename=x:y"), ImageText.parse("file:x:y"));
