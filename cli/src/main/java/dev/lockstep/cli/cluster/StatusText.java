@@ -1,6 +1,7 @@
 package dev.lockstep.cli.cluster;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Units;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cluster.ClusterStatus;
@@ -25,7 +26,6 @@ import java.util.stream.Stream;
 ///
 /// @hidden
 public final class StatusText {
-    private static final int PERCENT = 100;
     private static final String NONE = "-";
     private static final int ROWS_MAX = 20;
 
@@ -226,7 +226,7 @@ public final class StatusText {
         if (scrub.obstacle() != null) {
             facts.add(scrub.obstacle());
         } else if (scrub.progressBytes() > 0) {
-            facts.add("the next one has reached " + percent(scrub.progressBytes(), sizeBytes));
+            facts.add("the next one has reached " + Units.percent(scrub.progressBytes(), sizeBytes));
         }
         return String.join("; ", facts);
     }
@@ -279,11 +279,6 @@ public final class StatusText {
                         isCopying || volume.notes().isEmpty() ? "" : "; " + String.join("; ", volume.notes()));
     }
 
-    /// Returns a share as a whole percentage.
-    static String percent(long done, long total) {
-        return (long) ((double) PERCENT * done / Math.max(1, total)) + " %";
-    }
-
     private static String replicas(VolumeStatus volume) {
         return volume.members().stream().map(StatusText::replica).collect(Collectors.joining(", "));
     }
@@ -292,7 +287,9 @@ public final class StatusText {
         List<String> facts = new ArrayList<>();
         if (!replica.state().equals("in-sync")) {
             facts.add(replica.state()
-                    + (replica.totalBytes() > 0 ? " " + percent(replica.copiedBytes(), replica.totalBytes()) : ""));
+                    + (replica.totalBytes() > 0
+                            ? " " + Units.percent(replica.copiedBytes(), replica.totalBytes())
+                            : ""));
         }
         if (replica.leaving()) {
             facts.add("leaving");
