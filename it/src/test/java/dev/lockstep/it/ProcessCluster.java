@@ -25,7 +25,7 @@ final class ProcessCluster implements AutoCloseable {
     private final Path directory;
 
     /// Other runs on this machine get other addresses.
-    private final String network = "127.250.%d.".formatted(Ports.free() % 256);
+    private final String network = "127.249.%d.".formatted(Ports.free() % 256);
 
     private final Map<String, Lockstep> services = new ConcurrentHashMap<>();
     private final Map<String, Process> etcds = new ConcurrentHashMap<>();
