@@ -83,10 +83,11 @@ final class MemberArbitration implements Arbitration.Protocol {
             return;
         }
         Optional<Membership> known = node.membership();
-        boolean current = known.isPresent() && store.confirms(volume, known.get());
-        unchangedPolls = current && known.equals(reported) ? unchangedPolls + 1 : 0;
+        Optional<Membership> watched = known.isEmpty() ? known : store.watched(volume, known.get());
+        unchangedPolls =
+                watched.isPresent() && watched.equals(known) && known.equals(reported) ? unchangedPolls + 1 : 0;
         if (unchangedPolls % REPORT_POLLS == 0) {
-            reported = current ? known : store.membership(volume);
+            reported = watched.isPresent() ? watched : store.membership(volume);
             actor.post(new Event.MembershipRead(reported));
         }
     }

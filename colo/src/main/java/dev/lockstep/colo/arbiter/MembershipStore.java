@@ -1,5 +1,6 @@
 package dev.lockstep.colo.arbiter;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.machine.Claim;
@@ -35,13 +36,13 @@ public final class MembershipStore {
         return keys.membership();
     }
 
-    /// Whether a watch shows that etcd holds this record, so that it need not be read. The answer may be
-    /// slightly out of date.
+    /// Returns the record that a watch shows, if it is the known one or a later version, so that it need not be read.
+    /// The answer may be slightly out of date.
     ///
     /// @throws IOException if etcd could not store a change now
-    public boolean confirms(Nonce volume, Membership record) throws IOException, InterruptedException {
+    public Optional<Membership> watched(Nonce volume, Membership known) throws IOException, InterruptedException {
         client.ping();
-        return shared.confirms(volume, record);
+        return shared.watched(volume).filter(it -> it.equals(known) || it.version() > known.version());
     }
 
     /// Replaces the membership record of a volume if it equals `expected`. Repeating that is harmless.
@@ -75,6 +76,13 @@ public final class MembershipStore {
                     .put("key", granted)
                     .put("value", PairKeys.encode(Claim.closingGrant(history)));
         }
-        return shared.transactions.run(history.pair(), transaction) ? Optional.of(next) : membership(history.pair());
+        transaction.putArray("failure").addObject().set("requestRange", PairKeys.range(history.pair()));
+        JsonNode response = shared.transactions.run(history.pair(), transaction);
+        if (response.path("succeeded").asBoolean()) {
+            return Optional.of(next);
+        }
+        JsonNode range = response.path("responses").path(0).path("response_range");
+        // An incomplete response must not look like a missing record.
+        return range.has("kvs") ? PairKeys.parse(history.pair(), range).membership() : membership(history.pair());
     }
 }

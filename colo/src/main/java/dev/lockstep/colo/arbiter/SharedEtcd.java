@@ -27,6 +27,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
     private static final long STALE_NANOS_MAX = TimeUnit.SECONDS.toNanos(10);
 
     private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(1);
+    private static final Duration LISTING_TIMEOUT = Duration.ofSeconds(3);
 
     /// Guards: CLIENTS, and `users` and `mirror` of each.
     private static final ReentrantLock LOCK = new ReentrantLock();
@@ -67,8 +68,8 @@ final class SharedEtcd implements EtcdMirror.Listener {
         this.options = options;
         session = new EtcdSession(options);
         etcd = new Etcd(session, REQUEST_TIMEOUT, session::close);
-        // A client of its own does not queue behind the nodes' reads.
-        transactions = new TransactionBatcher(new Etcd(session, REQUEST_TIMEOUT, () -> {}));
+        // Clients of their own do not queue behind the nodes' reads.
+        transactions = new TransactionBatcher(etcd.withTimeout(REQUEST_TIMEOUT));
     }
 
     /// Returns the client for these options. The caller calls [#release] once.
@@ -103,14 +104,14 @@ final class SharedEtcd implements EtcdMirror.Listener {
         }
     }
 
-    /// Whether the watch has reported this record last. It begins the watch if that is worthwhile.
-    boolean confirms(Nonce volume, Membership record) {
+    /// Returns the record that the watch has reported last. It begins the watch if that is worthwhile.
+    Optional<Membership> watched(Nonce volume) {
         if (!watching) {
             startWatching();
         }
         // If every node read its record after each slow response, that would keep etcd slow.
-        return (watching || System.nanoTime() - watchedNanos < STALE_NANOS_MAX)
-                && record.equals(records.get(PairKeys.key(volume, PairKeys.MEMBERS)));
+        return Optional.ofNullable(records.get(PairKeys.key(volume, PairKeys.MEMBERS)))
+                .filter(_ -> watching || System.nanoTime() - watchedNanos < STALE_NANOS_MAX);
     }
 
     /// Whether more than one node uses the client.
@@ -141,7 +142,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
         LOCK.lock();
         try {
             if (mirror == null && isShared()) {
-                mirror = new EtcdMirror(etcd, PREFIX, this);
+                mirror = new EtcdMirror(etcd.withTimeout(LISTING_TIMEOUT), PREFIX, this);
             }
 
         } finally {

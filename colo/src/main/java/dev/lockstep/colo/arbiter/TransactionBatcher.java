@@ -30,7 +30,7 @@ final class TransactionBatcher {
         final Nonce volume;
         final ObjectNode transaction;
         final CountDownLatch done = new CountDownLatch(1);
-        boolean succeeded;
+        JsonNode response = Json.object();
 
         @Nullable
         Throwable failure;
@@ -51,10 +51,10 @@ final class TransactionBatcher {
         this.etcd = etcd;
     }
 
-    /// Runs a transaction on the keys of one volume, and returns whether its conditions held.
+    /// Runs a transaction on the keys of one volume, and returns its response.
     ///
     /// @throws IOException if the outcome is unknown
-    boolean run(Nonce volume, ObjectNode transaction) throws IOException, InterruptedException {
+    JsonNode run(Nonce volume, ObjectNode transaction) throws IOException, InterruptedException {
         Pending pending = new Pending(volume, transaction);
         queue.add(pending);
         if (backlog.getAndIncrement() == 0) {
@@ -65,7 +65,7 @@ final class TransactionBatcher {
         if (pending.failure != null) {
             throw new IOException(pending.failure.getMessage(), pending.failure);
         }
-        return pending.succeeded;
+        return pending.response;
     }
 
     private void sendAll() {
@@ -94,7 +94,6 @@ final class TransactionBatcher {
                     "etcd returned %d results for %d transactions".formatted(responses.size(), batch.size()));
         }
         Iterator<JsonNode> results = responses.iterator();
-        batch.forEach(it -> it.succeeded =
-                results.next().path("response_txn").path("succeeded").asBoolean());
+        batch.forEach(it -> it.response = results.next().path("response_txn"));
     }
 }
