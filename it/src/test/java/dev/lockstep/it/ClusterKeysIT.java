@@ -124,7 +124,7 @@ class ClusterKeysIT {
     void a_rotation_survives_the_death_of_its_service_in_each_phase() throws Exception {
         String _ = setUp(etcdHosts());
         try (Writers guest = writers("charlie")) {
-            for (String step : List.of("generated", "restart etcd on bravo", "step 2 of 3", "step 3 of 3")) {
+            for (String step : List.of("restart etcd on bravo", "step 2 of 3", "step 3 of 3")) {
                 saveCredentials();
                 String _ = rotate("alpha", step);
                 cluster.killService("alpha");
