@@ -77,12 +77,17 @@ class Cluster(pairs.Pair):
 
     def await_healthy(self):
         def is_healthy():
-            time.sleep(0.2)
+            begin = time.monotonic()
             status = self.monitor.execute("cluster-status")
             online = sum(host["online"] for host in status["hosts"])
-            return online == len(HOSTS) and not status.get("fault") and all(volume["settled"] for volume in status["volumes"])
+            if online == len(HOSTS) and not status.get("fault") and all(volume["settled"] for volume in status["volumes"]):
+                return True
+            # The status of many volumes must not take the CPU from their resyncs.
+            time.sleep(max(0.2, min(5, 4 * (time.monotonic() - begin))))
+            return False
 
-        wait_for("a healthy cluster", is_healthy)
+        time.sleep(0.2)
+        wait_for("a healthy cluster", is_healthy, 600)
 
     def connect(self, host, volume):
         return Client(self.run / host / "cluster.sock", volume)
