@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.catalog;
 
+import java.util.HexFormat;
 import java.util.Map;
 import java.util.Optional;
-import java.util.HexFormat;
 import java.util.UUID;
 import java.util.regex.Pattern;
 

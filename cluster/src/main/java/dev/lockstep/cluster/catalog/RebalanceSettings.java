@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.catalog;
 
+import java.time.Duration;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
-import java.time.Duration;
 
 /// Whether and when replicas are rebalanced. It has a key of its own, which hosts of format 1 preserve.
 ///
@@ -27,7 +27,8 @@ public record RebalanceSettings(boolean enabled, long afterSeconds) {
     /// Returns other settings. Null keeps one.
     public RebalanceSettings with(@Nullable Boolean nextEnabled, @Nullable Long nextSeconds) {
         return new RebalanceSettings(
-                Objects.requireNonNullElse(nextEnabled, enabled), Objects.requireNonNullElse(nextSeconds, afterSeconds));
+                Objects.requireNonNullElse(nextEnabled, enabled),
+                Objects.requireNonNullElse(nextSeconds, afterSeconds));
     }
 
     /// Returns the settings in a catalog, or the defaults if it has no valid ones.

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.catalog;
 
-import java.util.Set;
-import java.util.HashSet;
 import dev.lockstep.block.filter.throttle.Rate;
+import java.util.HashSet;
 import java.util.Objects;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// The optional settings of a volume. They have a key of their own, which hosts of format 1 preserve.
@@ -16,7 +16,8 @@ import org.jspecify.annotations.Nullable;
 /// @param movedTo the hosts that `volume move` has named as the target. Rebalancing leaves their replicas
 ///
 /// @hidden
-public record VolumeSettings(long iops, long bytesPerSecond, String placedFor, Set<String> movedFrom, Set<String> movedTo) {
+public record VolumeSettings(
+        long iops, long bytesPerSecond, String placedFor, Set<String> movedFrom, Set<String> movedTo) {
     /// The start of the keys, relative to the catalog. The volume's ID follows.
     static final String PREFIX = "volume-settings/";
 
@@ -53,7 +54,10 @@ public record VolumeSettings(long iops, long bytesPerSecond, String placedFor, S
     public VolumeSettings withLimits(@Nullable Long nextIops, @Nullable Long nextBytesPerSecond) {
         return new VolumeSettings(
                 Objects.requireNonNullElse(nextIops, iops),
-                Objects.requireNonNullElse(nextBytesPerSecond, bytesPerSecond), placedFor, movedFrom, movedTo);
+                Objects.requireNonNullElse(nextBytesPerSecond, bytesPerSecond),
+                placedFor,
+                movedFrom,
+                movedTo);
     }
 
     public VolumeSettings withPlacedFor(String host) {

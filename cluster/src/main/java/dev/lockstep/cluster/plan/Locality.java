@@ -6,7 +6,6 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Comparator;
-
 import java.util.Optional;
 import java.util.function.ToLongFunction;
 

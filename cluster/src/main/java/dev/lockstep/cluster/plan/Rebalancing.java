@@ -1,8 +1,5 @@
 package dev.lockstep.cluster.plan;
 
-import dev.lockstep.cluster.pool.Pool;
-import java.util.function.BiPredicate;
-import java.util.function.Function;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
@@ -11,12 +8,15 @@ import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.pool.Pool;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.function.BiPredicate;
+import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.ToDoubleFunction;
 import java.util.stream.Stream;
@@ -133,7 +133,8 @@ public final class Rebalancing {
         return firstMove(
                 it -> pool(it.host()).fill(0) > FILLING && it.usedBytes() > 0,
                 it -> pool(it.host()).fill(0),
-                (it, to) -> pool(to).fill(it.usedBytes()) <= GAIN * pool(it.host()).fill(0),
+                (it, to) ->
+                        pool(to).fill(it.usedBytes()) <= GAIN * pool(it.host()).fill(0),
                 it -> "the pool of %s was %d %% full"
                         .formatted(it.host(), Math.round(100 * pool(it.host()).fill(0))));
     }

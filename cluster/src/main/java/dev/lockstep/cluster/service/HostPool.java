@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.service;
 
-import java.nio.file.Files;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
@@ -11,6 +10,7 @@ import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;

@@ -69,8 +69,12 @@ class RebalancingTest {
         assertComesToRest(cluster);
         assertEquals(8, replicas(cluster, "h002"));
         Placement placement = new Placement(cluster.view());
-        cluster.catalog.volumes().values().forEach(volume -> volume.hosts()
-                .forEach(host -> assertEquals(0, placement.neighbours(host, volume.hosts()), volume::toString)));
+        cluster.catalog
+                .volumes()
+                .values()
+                .forEach(volume -> volume.hosts()
+                        .forEach(
+                                host -> assertEquals(0, placement.neighbours(host, volume.hosts()), volume::toString)));
     }
 
     @Test

@@ -262,7 +262,8 @@ final class SimulatedCluster {
         Map<String, PoolUsage> pools = new HashMap<>();
         for (String host : hosts) {
             Map<String, Long> replicas = volumes.keySet().stream()
-                    .filter(id -> Objects.requireNonNull(volumes.get(id)).replicas.containsKey(host))
+                    .filter(id ->
+                            Objects.requireNonNull(volumes.get(id)).replicas.containsKey(host))
                     .collect(Collectors.toMap(id -> id, id -> dataBytes.getOrDefault(id, 0L)));
             long total = poolBytes.getOrDefault(host, POOL_BYTES);
             long used = replicas.values().stream().mapToLong(it -> it).sum();

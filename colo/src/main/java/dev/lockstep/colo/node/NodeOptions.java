@@ -1,6 +1,5 @@
 package dev.lockstep.colo.node;
 
-import java.util.function.Consumer;
 import static dev.lockstep.colo.node.NodeOptionRules.required;
 
 import dev.lockstep.block.graph.Gate;
@@ -33,6 +32,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
 import org.jspecify.annotations.Nullable;
 
