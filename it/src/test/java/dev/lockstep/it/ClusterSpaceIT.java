@@ -102,10 +102,10 @@ class ClusterSpaceIT {
             assertEqualImages(created);
 
             snapshots.delete("vm1@middle");
-            await().atMost(TestSnapshots.TIMEOUT).ignoreExceptions().untilAsserted(() -> fill(disk, 0, 7));
+            fill(disk, 0, 7);
             snapshots.assertFilled("vm1@old", 12, 12, 12, 12, 12, 12, 12, 12, 12, 12, 12, 12, 0);
             snapshots.delete("vm1@old");
-            await().atMost(TestSnapshots.TIMEOUT).ignoreExceptions().untilAsserted(() -> fill(disk, 0, 14));
+            fill(disk, 0, 14);
         }
         cluster.awaitHealthy("a");
         snapshots.awaitHolders("vm1", "a", "b", "c");

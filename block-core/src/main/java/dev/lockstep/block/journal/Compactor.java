@@ -12,6 +12,7 @@ import java.util.Set;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.LongStream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -39,6 +40,9 @@ final class Compactor {
     private final Semaphore running = new Semaphore(1, true);
     private volatile boolean isStopped;
 
+    /// The deletions and passes that have been requested and have not ended.
+    private final AtomicInteger unfinished = new AtomicInteger();
+
     /// The snapshots whose epochs need damaged data, so that no merge is tried again. Guarded by `running`.
     private final Set<String> unmergeable = new HashSet<>();
 
@@ -48,9 +52,30 @@ final class Compactor {
         this.executor = executor;
     }
 
+    /// Removes a snapshot from the chain, and starts the merge that frees its space.
+    void delete(String id) throws BlockException {
+        unfinished.incrementAndGet();
+        try {
+            journal.exclusively(() -> {
+                Chain chain = journal.chain();
+                if (chain.prepared().contains(id) || chain.indexOf(id) >= 0) {
+                    journal.update(it -> it.without(id));
+                }
+            });
+            request();
+        } finally {
+            unfinished.decrementAndGet();
+        }
+    }
+
+    boolean isBusy() {
+        return unfinished.get() > 0;
+    }
+
     /// Starts a pass in the background if there is anything to do.
     void request() {
         if (journal.chain().links().stream().anyMatch(Link::needsMerge) && !isRequested.getAndSet(true)) {
+            unfinished.incrementAndGet();
             executor.execute(this::run);
         }
     }
@@ -77,6 +102,7 @@ final class Compactor {
                 }
             }
         } finally {
+            unfinished.decrementAndGet();
             running.release();
         }
     }

@@ -244,13 +244,13 @@ public final class SnapshotDevice extends FilterDevice {
     /// Deletes a snapshot durably, if it exists or is prepared. That needs no space. The space of the oldest snapshot
     /// is free on return; that of another one is freed by a merge in the background.
     public void delete(String id) throws BlockException {
-        journal.exclusively(() -> {
-            Chain chain = journal.chain();
-            if (chain.prepared().contains(id) || chain.indexOf(id) >= 0) {
-                journal.update(it -> it.without(id));
-            }
-        });
-        compactor.request();
+        compactor.delete(id);
+    }
+
+    /// Whether the space of deleted snapshots is being freed. That begins before a snapshot leaves the [#list]. It does
+    /// not block.
+    public boolean isReclaiming() {
+        return compactor.isBusy();
     }
 
     /// Deletes all snapshots durably. Call it before the image is replaced.

@@ -92,6 +92,27 @@ class SnapshotDeviceTest {
     }
 
     @Test
+    void a_deletion_is_reclaiming_until_its_merge_has_freed_the_space() throws Exception {
+        List<Runnable> merges = new ArrayList<>();
+        history.device.close();
+        history.device = new SnapshotDevice(
+                new LocalDirectory(directory), image, _ -> {}, () -> {}, SnapshotHistory.SEGMENT_BYTES, merges::add);
+        for (String id : List.of("old", "middle", "new")) {
+            history.write(0, 8 * CLUSTER);
+            history.take(id);
+        }
+        assertFalse(history.device.isReclaiming());
+
+        history.delete("middle");
+        long unmerged = journalBytes();
+        assertTrue(history.device.isReclaiming());
+
+        merges.forEach(Runnable::run);
+        assertFalse(history.device.isReclaiming());
+        assertTrue(journalBytes() <= unmerged - 8 * CLUSTER);
+    }
+
+    @Test
     void snapshots_keep_their_contents_through_deletions_growth_and_restarts() throws Exception {
         for (int step = 0; step < Rounds.of(150); step++) {
             switch (history.random.nextInt(10)) {

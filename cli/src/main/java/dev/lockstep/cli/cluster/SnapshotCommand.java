@@ -14,6 +14,7 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -187,8 +188,17 @@ public final class SnapshotCommand implements Callable<Integer> {
     static final class Delete extends Named {
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            JsonNode _ = execute(client, "snapshot-delete", arguments());
-            print(Json.object().put("deleted", name), "Deleted %s.".formatted(name));
+            JsonNode reclaiming =
+                    execute(client, "snapshot-delete", arguments()).path("reclaiming");
+            String note = reclaiming.isEmpty()
+                    ? ""
+                    : reclaiming
+                            .valueStream()
+                            .map(JsonNode::asText)
+                            .collect(Collectors.joining(", ", " Its space is not free yet on ", "."));
+            print(
+                    Json.object().put("deleted", name).set("reclaiming", reclaiming),
+                    "Deleted %s.%s".formatted(name, note));
         }
     }
 }

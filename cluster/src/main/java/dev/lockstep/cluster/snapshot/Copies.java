@@ -51,6 +51,15 @@ public record Copies(ClusterView view, Map<String, Map<String, Holdings>> report
         return List.copyOf(usedBytes(snapshot.volumeId(), snapshot.id()).keySet());
     }
 
+    /// Returns the hosts that have yet to free the space of a deleted snapshot.
+    List<String> reclaimers(Snapshot snapshot) {
+        List<String> holders = holders(snapshot);
+        return holdings(snapshot.volumeId()).entrySet().stream()
+                .filter(it -> it.getValue().reclaiming() || holders.contains(it.getKey()))
+                .map(Map.Entry::getKey)
+                .toList();
+    }
+
     /// Whether each host that may have a replica of a volume has reported on it.
     boolean areAllKnown(VolumeRecord volume) {
         Map<String, Holdings> byHost = holdings(volume.id());

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.snapshot;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
@@ -17,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 /// The commands that create, list, delete, revert and schedule snapshots.
 record SnapshotCommands(SnapshotHost host, Snapshots snapshots, Reverts reverts, SnapshotSchedules schedules) {
     private static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(1);
-    private static final Duration REMOVAL_TIMEOUT = Duration.ofSeconds(10);
+    private static final Duration REMOVAL_TIMEOUT = Duration.ofSeconds(30);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(50);
 
     private record Create(
@@ -85,7 +86,7 @@ record SnapshotCommands(SnapshotHost host, Snapshots snapshots, Reverts reverts,
                         it -> attempt("list the snapshots", () -> list(it))),
                 new Command<>(
                         "snapshot-delete",
-                        "Deletes a snapshot that is not in use.",
+                        "Deletes a snapshot that is not in use, and returns the hosts that are still freeing its space.",
                         Delete.class,
                         it -> attempt("delete the snapshot " + Names.quote(it.name()), () -> delete(it))),
                 new Command<>(
@@ -187,8 +188,10 @@ record SnapshotCommands(SnapshotHost host, Snapshots snapshots, Reverts reverts,
         snapshots.delete(doomed);
         // The name is then gone from the exports, and the space is free, on the hosts that respond.
         host.awaitCatalog(host.store().view().catalog().version());
-        Copies _ = poll(doomed, (copies, it) -> copies.holders(it).isEmpty(), REMOVAL_TIMEOUT);
-        return Json.object();
+        Copies last = poll(doomed, (copies, it) -> copies.reclaimers(it).isEmpty(), REMOVAL_TIMEOUT);
+        ArrayNode reclaiming = Json.array();
+        doomed.stream().flatMap(it -> last.reclaimers(it).stream()).distinct().forEach(reclaiming::add);
+        return Json.object().set("reclaiming", reclaiming);
     }
 
     /// Returns the first copies of the online hosts in which each snapshot satisfies a condition, or else the

@@ -98,12 +98,14 @@ public final class SnapshotService implements Snapshots, AutoCloseable {
             Optional<ReplicaSnapshots> replica = LocalSnapshots.replica(host, volume);
             Set<String> exported = clients.inUse(volume);
             if (replica.isPresent() || !exported.isEmpty()) {
+                Set<String> deleted = new SnapshotIndex(host.store().view().catalog()).deleted(volume);
                 holdings.put(
                         volume.id(),
                         new Holdings(
                                 replica.map(SnapshotService::usedBytes).orElse(null),
                                 exported,
-                                new SnapshotIndex(host.store().view().catalog()).deleted(volume),
+                                deleted,
+                                replica.filter(it -> it.isReclaiming(deleted)).isPresent(),
                                 replica.flatMap(ReplicaSnapshots::error).orElse(null)));
             }
         }

@@ -22,8 +22,8 @@ class CopiesTest {
             new VolumeRecord("vm1", "01", 512, 2, List.of("a", "b"), Set.of("c"), null, "m");
     private static final Snapshot SNAPSHOT =
             new Snapshot("0".repeat(32), "one", "vm1", "01", 512, 0, 1, Snapshot.Owner.USER, false, null);
-    private static final Holdings HAS = new Holdings(Map.of(SNAPSHOT.id(), 0L), Set.of(), Set.of(), null);
-    private static final Holdings LACKS = new Holdings(Map.of(), Set.of(), Set.of(), null);
+    private static final Holdings HAS = new Holdings(Map.of(SNAPSHOT.id(), 0L), Set.of(), Set.of(), false, null);
+    private static final Holdings LACKS = new Holdings(Map.of(), Set.of(), Set.of(), false, null);
 
     private static Copies copies(Map<String, Holdings> byHost) {
         CatalogEdit edit = new CatalogEdit().put(VOLUME).put(SnapshotIndex.COMPLETE + SNAPSHOT.key(), SNAPSHOT);
@@ -43,6 +43,14 @@ class CopiesTest {
     }
 
     @Test
+    void a_deletion_lasts_until_no_host_has_the_snapshot_or_merges_it() {
+        Holdings merging = new Holdings(Map.of(), Set.of(), Set.of(SNAPSHOT.id()), true, null);
+        assertEquals(
+                List.of("a", "c"),
+                copies(Map.of("a", HAS, "b", LACKS, "c", merging)).reclaimers(SNAPSHOT));
+    }
+
+    @Test
     void a_host_that_may_have_the_only_copy_cannot_be_spared() {
         Copies silent = copies(Map.of("a", LACKS, "b", LACKS));
         assertTrue(silent.soleCopyOn("c").orElseThrow().contains("the only copy of vm1@one"));
@@ -54,7 +62,7 @@ class CopiesTest {
     void a_snapshot_is_lost_only_if_every_replica_lacks_it_and_none_has_a_tombstone() {
         Copies lost = copies(Map.of("a", LACKS, "b", LACKS, "c", LACKS));
         assertTrue(lost.notes(VOLUME).getFirst().startsWith("every copy of vm1@one is lost"));
-        Holdings deleted = new Holdings(Map.of(), Set.of(), Set.of(SNAPSHOT.id()), null);
+        Holdings deleted = new Holdings(Map.of(), Set.of(), Set.of(SNAPSHOT.id()), false, null);
         assertEquals(
                 List.of(), copies(Map.of("a", deleted, "b", LACKS, "c", LACKS)).notes(VOLUME));
     }

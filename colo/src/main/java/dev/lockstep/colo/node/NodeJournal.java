@@ -114,6 +114,11 @@ final class NodeJournal implements AutoCloseable {
                 .toList();
     }
 
+    boolean isReclaiming(Set<String> deleted) {
+        // The list is read first, so that a concurrent deletion shows in at least one of the two.
+        return list().stream().anyMatch(it -> deleted.contains(it.id())) || (device != null && device.isReclaiming());
+    }
+
     /// Returns the name of a snapshot. A boundary that is not durable may have been cut too late, and is never read.
     private String committed(Nonce id) throws BlockException {
         String name = id.toString();

@@ -177,6 +177,13 @@ public final class ReplicaSnapshots {
         return damage.pending().isPresent() ? List.of() : journal.held();
     }
 
+    /// Whether this member has yet to free the space of deleted snapshots, including damaged ones. It does not block.
+    ///
+    /// @param deleted the IDs that have a tombstone
+    public boolean isReclaiming(Set<String> deleted) {
+        return journal.isReclaiming(deleted);
+    }
+
     /// Returns why the last copy, deletion or revert failed, until one succeeds.
     public Optional<String> error() {
         return actor.node().snapshotError();
