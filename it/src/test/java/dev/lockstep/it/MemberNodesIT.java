@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Mode;
@@ -36,10 +37,12 @@ import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestInfo;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Tests the members of a volume through the Java API, in one process and with a real etcd.
-@NeedsPeers
+/// Tests the members of a volume through the Java API, in one process.
+///
+/// The tests of the default tier keep the membership record in a [MemoryEtcd]. The others use a real etcd.
 class MemberNodesIT {
     private static final int SIZE = 16 << 20;
     private static final int BLOCK_BYTES = 4096;
@@ -50,22 +53,31 @@ class MemberNodesIT {
 
     private final Map<String, ReplicaNode> nodes = new TreeMap<>();
     private List<String> names = List.of("a", "b", "c");
-    private Etcd etcd;
+    private AutoCloseable store;
+    private ArbiterOptions arbiter;
 
     /// The number of blocks written so far. Block `n` holds `n + 1`.
     private int written;
 
     @BeforeEach
-    void startEtcd() {
-        etcd = new Etcd(directory);
+    void startEtcd(TestInfo test) throws IOException {
+        if (test.getTags().contains("peers")) {
+            Etcd etcd = new Etcd(directory);
+            store = etcd;
+            arbiter = etcd.arbiterOptions();
+        } else {
+            MemoryEtcd etcd = new MemoryEtcd();
+            store = etcd;
+            arbiter = etcd.arbiterOptions();
+        }
     }
 
     @AfterEach
-    void crashAll() throws IOException {
+    void crashAll() throws Exception {
         for (ReplicaNode node : nodes.values()) {
             node.crash();
         }
-        etcd.close();
+        store.close();
     }
 
     @Test
@@ -120,8 +132,10 @@ class MemberNodesIT {
     }
 
     @Test
+    @NeedsPeers
     void a_record_that_etcd_has_lost_is_written_again() throws Exception {
         found();
+        Etcd etcd = (Etcd) store;
         String record = etcd.control("get --prefix lockstep/");
         etcd.control("del --prefix lockstep/");
         await().atMost(TIMEOUT)
@@ -135,6 +149,7 @@ class MemberNodesIT {
     }
 
     @Test
+    @NeedsPeers
     void a_pair_gains_a_member_and_then_loses_one_of_its_own() throws Exception {
         for (List<String> pair : List.of(List.of("a", "b"), List.of("b", "a"))) {
             NodeOptions.Builder options =
@@ -163,6 +178,7 @@ class MemberNodesIT {
     }
 
     @Test
+    @NeedsPeers
     void five_members_outlive_three_primaries() throws Exception {
         names = List.of("a", "b", "c", "d", "e");
         found();
@@ -212,7 +228,7 @@ class MemberNodesIT {
                 .listen(socket(name, "target"))
                 .monitor(socket(name, "monitor"))
                 .heartbeatTimeout(Duration.ofSeconds(2))
-                .arbiter(etcd.arbiterOptions());
+                .arbiter(arbiter);
     }
 
     private Member member(String name) {
