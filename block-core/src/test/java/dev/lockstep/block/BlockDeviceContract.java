@@ -25,12 +25,13 @@ import org.junit.jupiter.api.Test;
 
 /// Contract tests that every block device must pass.
 ///
-/// A device's test extends this class and supplies a factory method. Optional hooks add reopen, crash and
-/// consistency checks.
+/// A device's test extends this class and supplies a factory method. Optional hooks add reopen and
+/// consistency checks, and [CrashSafeDeviceContract] adds power failures.
 public abstract class BlockDeviceContract {
     private static final int REQUEST_MAX = 96 << 10;
 
-    private @Nullable BlockDevice opened;
+    @Nullable
+    BlockDevice opened;
 
     /// Creates a device with the given contents.
     protected abstract BlockDevice create(byte[] contents) throws Exception;
@@ -50,11 +51,6 @@ public abstract class BlockDeviceContract {
         return null;
     }
 
-    /// Simulates a power failure and reopens the device. Returns null if that is not supported.
-    protected @Nullable BlockDevice crash(BlockDevice device, Random random) throws Exception {
-        return null;
-    }
-
     /// Checks for corruption that reads do not reveal, such as wrong reference counts.
     protected void checkHealth(BlockDevice device) throws Exception {}
 
@@ -67,14 +63,14 @@ public abstract class BlockDeviceContract {
         }
     }
 
-    private Gate open(byte[] contents) throws Exception {
+    Gate open(byte[] contents) throws Exception {
         BlockDevice device = create(contents);
         opened = device;
         assertEquals(contents.length, device.size());
         return new Gate(device);
     }
 
-    private byte[] randomContents(Random random) {
+    byte[] randomContents(Random random) {
         byte[] contents = new byte[size()];
         for (int hole = 0; hole < 4; hole++) {
             int start = random.nextInt(size());
@@ -124,7 +120,7 @@ public abstract class BlockDeviceContract {
         return new Gate(again);
     }
 
-    private void randomOperation(Random random, Gate gate, DiskModel model) throws Exception {
+    void randomOperation(Random random, Gate gate, DiskModel model) throws Exception {
         int grain = random.nextInt(4) == 0 ? 1 : random.nextBoolean() ? 512 : 4096;
         int offset = random.nextInt(size()) / grain * grain;
         int length = 1 + random.nextInt(random.nextInt(8) == 0 ? REQUEST_MAX : 8192);
@@ -378,29 +374,6 @@ public abstract class BlockDeviceContract {
         gate.write(333, ByteBuffer.wrap(bytes), WriteFlag.NONE);
         model.write(333, bytes, false);
         reopened(gate, model);
-    }
-
-    @Test
-    void after_a_crash_every_byte_has_its_flushed_value_or_a_later_one() throws Exception {
-        long seed = Seeds.next(getClass().getSimpleName());
-        Random random = new Random(seed);
-        byte[] contents = randomContents(random);
-        Gate gate = open(contents);
-        gate.flush();
-        DiskModel model = new DiskModel(contents);
-        for (int round = 0; round < 5; round++) {
-            for (int step = random.nextInt(operations() / 5); step >= 0; step--) {
-                randomOperation(random, gate, model);
-            }
-            BlockDevice survivor = crash(gate.device(), random);
-            if (survivor == null) {
-                return;
-            }
-            opened = survivor;
-            gate = new Gate(survivor);
-            checkHealth(survivor);
-            model.adoptCrashed(DiskModel.read(survivor, 0, size()));
-        }
     }
 
     /// A task that runs concurrently with other workers.

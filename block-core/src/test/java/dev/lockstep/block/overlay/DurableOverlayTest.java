@@ -4,7 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.CrashSafeDeviceContract;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.graph.Gate;
@@ -18,7 +18,7 @@ import org.junit.jupiter.api.Nested;
 
 /// Runs the block device contract, including power failures, on a file-backed overlay.
 class DurableOverlayTest {
-    abstract static class InFiles extends BlockDeviceContract {
+    abstract static class InFiles extends CrashSafeDeviceContract {
         private final int missing;
         private @Nullable OverlayFiles files;
         private byte @Nullable [] below;

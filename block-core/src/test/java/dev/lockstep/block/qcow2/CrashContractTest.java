@@ -3,7 +3,7 @@ package dev.lockstep.block.qcow2;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.CrashSafeDeviceContract;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
@@ -24,7 +24,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// Runs the block device contract, including power loss, on qcow2 images, which must be consistent at all times.
 @NeedsPeers
 class CrashContractTest {
-    abstract static class Image extends BlockDeviceContract {
+    abstract static class Image extends CrashSafeDeviceContract {
         private final ImageSpec spec;
 
         @TempDir(factory = MemoryTempDir.class)

@@ -3,7 +3,7 @@ package dev.lockstep.block.qed;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.CrashSafeDeviceContract;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.MemoryTempDir;
 import dev.lockstep.block.NeedsPeers;
@@ -27,7 +27,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// is open, and qemu-img checks it after it is closed.
 @NeedsPeers
 class QedContractTest {
-    abstract static class Image extends BlockDeviceContract {
+    abstract static class Image extends CrashSafeDeviceContract {
         private final Geometry geometry;
 
         @TempDir(factory = MemoryTempDir.class)

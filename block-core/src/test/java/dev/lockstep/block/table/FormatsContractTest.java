@@ -3,8 +3,8 @@ package dev.lockstep.block.table;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CrashSafeDeviceContract;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.MemoryTempDir;
@@ -30,7 +30,7 @@ import org.junit.jupiter.api.io.TempDir;
 /// image after it is closed.
 @NeedsPeers
 class FormatsContractTest {
-    abstract static class OfFormat extends BlockDeviceContract {
+    abstract static class OfFormat extends CrashSafeDeviceContract {
         private final ImageFactory made;
 
         @TempDir(factory = MemoryTempDir.class)

@@ -4,8 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.CrashSafeDeviceContract;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
@@ -20,7 +20,7 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 
-class CrashDeviceTest extends BlockDeviceContract {
+class CrashDeviceTest extends CrashSafeDeviceContract {
     private @Nullable Gate medium;
 
     @Override
@@ -31,7 +31,7 @@ class CrashDeviceTest extends BlockDeviceContract {
     }
 
     @Override
-    protected @Nullable BlockDevice crash(BlockDevice device, Random random) throws Exception {
+    protected BlockDevice crash(BlockDevice device, Random random) throws Exception {
         ((CrashDevice) device).crash(random);
         return new CrashDevice(Objects.requireNonNull(medium));
     }
