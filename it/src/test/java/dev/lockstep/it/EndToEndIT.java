@@ -62,7 +62,10 @@ class EndToEndIT {
     @Test
     void a_failover_to_the_latest_state_loses_no_acknowledged_write() throws Exception {
         try (Pair pair = new Pair(directory, SIZE);
-                Lockstep secondary = Lockstep.start(SHIPPED_JIT, pair.secondaryCommand())) {
+                Lockstep secondary = Lockstep.start(
+                        SHIPPED_JIT,
+                        pair.secondaryCommand(
+                                "--buffers", directory.resolve("buffers").toString()))) {
             Lockstep primary = pair.startPrimary(SHIPPED_JIT, "--sync", "none");
             try (Writers guest = new Writers(primary.uri(), random)) {
                 write(guest, WRITES / 4);

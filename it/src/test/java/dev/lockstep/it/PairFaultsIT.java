@@ -176,6 +176,8 @@ class PairFaultsIT {
         pair.cutLink();
         Pair.awaitState(pair.primaryMonitor(), "degraded");
         Guest.run(primary.uri(), "write -P 3 2M 1M", "flush");
+        String advice = pair.primaryStatus().get("advice").asText();
+        assertTrue(advice.contains("`lockstep colo resync`"), advice);
         pair.joinLink();
         Pair.awaitState(pair.secondaryMonitor(), "stale");
         assertFalse(pair.primaryStatus().get("inSync").asBoolean());

@@ -49,8 +49,13 @@ class PairIT {
                 pair.secondaryStatus().get("epoch").asLong());
         Guest.run(primary.uri(), "write -P 9 0 512k", "write -P 9 8M 4k", "flush");
         Guest.run(secondary.uri(), "read -P 1 0 1M", "write -P 3 12M 8k", "read -P 0 8M 4k");
+        String generation = pair.secondaryStatus().get("generation").asText();
+        String refusal = pair.failover().expectErrorLine();
+        assertTrue(refusal.endsWith("pass --force to promote it anyway"), refusal);
         primary.kill9();
         String output = pair.failover().expectSuccess().output();
+        assertNotEquals(generation, pair.secondaryStatus().get("generation").asText());
+        pair.failover().expectErrorLine();
         assertTrue(output.contains(Long.toString((512 << 10) + (4 << 10))), output);
         Guest.run(
                 secondary.uri(),
@@ -75,23 +80,10 @@ class PairIT {
     }
 
     @Test
-    void failover_to_the_latest_keeps_every_acknowledged_write() {
-        Lockstep secondary =
-                pair.startSecondary("--buffers", directory.resolve("buffers").toString());
-        Lockstep primary = pair.startPrimary("--sync", "none");
-        Guest.run(primary.uri(), "write -P 1 0 1M");
-        pair.checkpoint();
-        Guest.run(primary.uri(), "write -P 9 0 512k", "discard 8M 64k");
-        primary.kill9();
-        pair.failover("--to", "latest").expectSuccess();
-        Guest.run(secondary.uri(), "read -P 9 0 512k", "read -P 1 512k 512k");
-    }
-
-    @Test
-    void a_full_sync_copies_a_disk_whose_guest_runs() {
+    void the_guest_runs_through_a_full_sync_and_the_loss_of_the_secondary() {
         Guest.run(pair.primaryDisk.toString(), "write -P 5 0 16M", "discard 3M 1M");
         Guest.run(pair.secondaryDisk.toString(), "write -P 7 0 16M");
-        pair.startSecondary();
+        Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "full");
         Guest.run(primary.uri(), "write -P 6 1M 64k");
         await().atMost(Duration.ofMinutes(1))
@@ -99,33 +91,11 @@ class PairIT {
         pair.checkpoint();
         assertDisksEqual();
         assertTrue(pair.primaryStatus().get("inSync").asBoolean());
-    }
 
-    @Test
-    void the_guest_of_the_primary_never_notices_the_loss_of_the_secondary() {
-        Lockstep secondary = pair.startSecondary();
-        Lockstep primary = pair.startPrimary("--sync", "none");
-        Guest.run(primary.uri(), "write -P 1 0 1M");
         secondary.kill9();
         Guest.run(primary.uri(), "write -P 2 0 1M", "flush", "read -P 2 0 1M");
         assertEquals("degraded", pair.primaryStatus().get("state").asText());
         assertFalse(pair.primaryStatus().get("inSync").asBoolean());
-    }
-
-    @Test
-    void an_outdated_secondary_is_notified_and_rejects_promotion() {
-        pair.startSecondary();
-        Lockstep primary = pair.startPrimary("--sync", "none");
-        pair.cutLink();
-        Guest.run(primary.uri(), "write -P 2 0 1M", "flush");
-        await().atMost(Duration.ofMinutes(1))
-                .until(() -> pair.primaryStatus().get("state").asText().equals("degraded"));
-        String advice = pair.primaryStatus().get("advice").asText();
-        assertTrue(advice.contains("`lockstep colo resync`"), advice);
-        pair.joinLink();
-        await().atMost(Duration.ofMinutes(1))
-                .until(() -> pair.secondaryStatus().get("state").asText().equals("stale"));
-        pair.failover().expectErrorLine();
     }
 
     @Test
@@ -200,19 +170,6 @@ class PairIT {
             assertTrue(output.contains("`lockstep colo primary`"), output);
             await().until(() -> rebooted.errors().contains(output));
         }
-    }
-
-    @Test
-    void a_failover_gives_the_promoted_node_a_new_generation() {
-        pair.startSecondary();
-        Lockstep primary = pair.startPrimary("--sync", "none");
-        String before = pair.secondaryStatus().get("generation").asText();
-        String refusal = pair.failover().expectErrorLine();
-        assertTrue(refusal.endsWith("pass --force to promote it anyway"), refusal);
-        primary.kill9();
-        pair.failover().expectSuccess();
-        assertNotEquals(before, pair.secondaryStatus().get("generation").asText());
-        pair.failover().expectErrorLine();
     }
 
     private void assertDisksEqual() {
