@@ -311,8 +311,10 @@ class ClusterCommandsIT {
         startService("bravo");
         killEtcd("alpha");
         awaitAttention("bravo", "etcd on alpha does not respond");
+        // While etcd elects a leader, the drain is rejected for that reason.
         await().atMost(TIMEOUT)
-                .untilAsserted(() -> assertRejected("bring back etcd on alpha", run("bravo", "cluster drain delta")));
+                .until(() ->
+                        run("bravo", "cluster drain delta").expectErrorLine().contains("bring back etcd on alpha"));
     }
 
     /// Joins a host with a new invitation, starts its service, and returns the output of `cluster join`.

@@ -263,6 +263,8 @@ class ClusterFaultsIT {
                 write(disk, 2);
                 assertEquals(
                         new ClusterClient.Recovery(true, 2, 2), cluster.on("b").recover(false));
+                VolumeStatus _ = cluster.on("a").create("vm3", SIZE, 2);
+                cluster.on("b").delete("vm3");
                 cluster.awaitHealthy("a");
             }
 

@@ -86,7 +86,7 @@ class ClusterNamesIT {
                     run(cluster.config(survivor), "backup restore --volume 42 %s/volumes/%s".formatted(repo, VOLUME));
             client.assertFilled("42", 3, 2);
             Path nbdSocket = directory.resolve(TestCluster.fileName(spare) + ".nbd");
-            await().atMost(TIMEOUT).until(() -> Files.exists(VhostSockets.of(nbdSocket, "42")));
+            assertTrue(Files.exists(VhostSockets.of(nbdSocket, "42")));
 
             JsonNode status = Json.parse(run(cluster.config(survivor), "volume status 42 --json"));
             assertEquals("42", status.path("name").textValue());

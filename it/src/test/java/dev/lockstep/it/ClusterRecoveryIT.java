@@ -214,9 +214,7 @@ class ClusterRecoveryIT {
         Files.move(snapshot, cluster.pool("a"));
         start(cluster, "a");
         for (String volume : volumes) {
-            await().atMost(Duration.ofMinutes(1))
-                    .ignoreExceptions()
-                    .until(() -> cluster.on("a").recover(volume, "a", false) != null);
+            VolumeStatus _ = cluster.on("a").recover(volume, "a", false);
             try (RemoteDevice disk = cluster.open("a", volume)) {
                 write(disk, 3);
             }

@@ -5,6 +5,7 @@ import static dev.lockstep.it.TestCluster.assertRejected;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.SoakOnly;
@@ -87,7 +88,7 @@ class ClusterVhostUserIT {
                 guest.run(COMPARE);
             }
             cluster.on(first).delete("vm1");
-            await().until(() -> HOSTS.stream().noneMatch(host -> Files.exists(socket(cluster, host))));
+            assertTrue(HOSTS.stream().noneMatch(host -> Files.exists(socket(cluster, host))));
             assertSharedLikeTheNbdSocket(nbdSocket(cluster, first));
         }
     }

@@ -27,7 +27,7 @@ record GuestBackupScenarios(List<Host> hosts, UefiGuest guest) {
         guest.assertHas(host, "later");
         host.run("lockstep guest stop --force vm2; lockstep guest remove vm2");
         host.run("for volume in vm2-{vda,vdb,nvram,tpm}; do lockstep volume delete $volume; done");
-        host.eventually("lockstep snapshot delete --guest vm1@template");
+        host.run("lockstep snapshot delete --guest vm1@template");
     }
 
     /// Sets a schedule, and waits for the first backup.

@@ -78,7 +78,7 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         awaitNote(dead, unfit.name() + " cannot start it, because it lacks the file /opt/local.iso");
         assertContains(
                 dead.attempt("lockstep guest migrate vm1 " + unfit.name()).errors(), "lacks the file");
-        heir.eventually("! " + write("data"));
+        heir.eventually(fenced("data"));
 
         guest.write(dead, "last");
         awaitFirmwareCopy(dead);
@@ -101,6 +101,11 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
             cd /var/lib/lockstep/pool; file=$(echo %s); size=$(stat -c %%s $file)
             cmp -n $size -i 0:20 $file vm1-tpm@*/disk.raw || cmp -n $size -i 0:524308 $file vm1-tpm@*/disk.raw
             cmp /var/lib/libvirt/qemu/nvram/vm1_VARS.fd vm1-nvram@*/disk.raw""".formatted(TPM_FILE));
+    }
+
+    /// Returns a command that succeeds if a write is rejected because the volume belongs to a guest on another host.
+    private static String fenced(String volume) {
+        return "{ %s 2>&1 || :; } | grep -i 'not permitted\\|fenced'".formatted(write(volume));
     }
 
     private static String write(String volume) {
@@ -241,7 +246,7 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         awaitNote(heir, "because it writes vdc");
         Peer.Result again = heir.attempt("lockstep guest import vm2").expectSuccess();
         assertFalse(again.errors().contains("unprotected"), again.errors());
-        host.eventually("! " + write("vm2-vdc"));
+        host.run(fenced("vm2-vdc"));
         second.assertHas(heir, "stopped");
         other.run("""
             lockstep guest stop vm2; lockstep guest remove vm2

@@ -131,7 +131,6 @@ class SnapshotFaultsIT {
             assertRejected("etcd has lost data", () -> on.delete("vm1@one"));
             on.assertFilled("vm1@one", 1, 1);
             assertTrue(cluster.on(second).recover(false).restored());
-            await().atMost(TIMEOUT).until(() -> store.view().isCurrent());
             assertEquals(List.of("one"), on.names("vm1"));
 
             var _ = store.update(_ -> new CatalogEdit().delete("snapshots/%s/%s".formatted(volume.id(), one.id())));
