@@ -11,8 +11,8 @@ import org.junit.jupiter.params.provider.ArgumentsProvider;
 import org.junit.jupiter.params.provider.ArgumentsSource;
 import org.junit.jupiter.params.support.ParameterDeclarations;
 
-/// Additional arguments of a parameterized test, which only `./verify --soak` uses. JUnit converts
-/// each to the type of the test's first parameter.
+/// Additional arguments of a parameterized test, which only `./verify --soak` uses. Each value has
+/// the comma-separated arguments of one invocation, which JUnit converts to the types of the parameters.
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
 @ArgumentsSource(SoakSource.Provider.class)
@@ -23,7 +23,9 @@ public @interface SoakSource {
         @Override
         public Stream<Arguments> provideArguments(ParameterDeclarations parameters, ExtensionContext context) {
             SoakSource source = context.getRequiredTestMethod().getAnnotation(SoakSource.class);
-            return Rounds.isSoak() ? Stream.of(source.value()).map(Arguments::of) : Stream.empty();
+            return Rounds.isSoak()
+                    ? Stream.of(source.value()).map(row -> Arguments.of((Object[]) row.split(", *", -1)))
+                    : Stream.empty();
         }
     }
 }

@@ -186,7 +186,6 @@ class ClusterSystemIT {
     }
 
     @Test
-    @SoakOnly
     @Order(60)
     void a_clone_has_the_disks_and_the_firmware_state_of_its_snapshot() {
         new GuestBackupScenarios(all(), uefi).startClone();

@@ -170,6 +170,7 @@ class ClusterVolumesIT {
         }
         assertRejected("it needs 5 hosts", () -> client.create("bad", SIZE, 5));
         assertRejected("between 1 and 5", () -> client.create("bad", SIZE, -1));
+        assertRejected("between 1 and 5", () -> client.create("bad", SIZE, 6));
         assertRejected("multiple of 512", () -> client.create("bad", 1000, 2));
         assertRejected("free in its pool", () -> client.create("bad", 1L << 60, 2));
         assertRejected("between 1 second", () -> client.setReplaceAfter(Duration.ZERO));

@@ -96,7 +96,7 @@ class InstallIT {
     }
 
     @Test
-    void a_pair_of_the_last_release_is_upgraded_under_its_guest() throws Exception {
+    void a_pair_of_the_first_release_is_upgraded_under_its_guest() throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
         // That release had no package, so this combines its program with the current runtime and service.
         shell(clone, """

@@ -93,6 +93,8 @@ class ManyConnectionsIT {
 
     @Test
     void a_thousand_idle_clients_cost_little_and_200_busy_ones_get_equal_shares() throws Exception {
+        long startKib = residentKib();
+        assertTrue(startKib < 100 << 10, "an idle server has %d KiB".formatted(startKib));
         List<RawNbd> busy = connect(BUSY);
         share(busy);
         long before = residentKib();

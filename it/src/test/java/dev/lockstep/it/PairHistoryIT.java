@@ -17,15 +17,14 @@ import org.junit.jupiter.params.provider.MethodSource;
 @Execution(ExecutionMode.CONCURRENT)
 @NeedsPeers
 class PairHistoryIT {
-    private static final int ROUNDS =
-            Rounds.of("lockstep.rounds", PairHistory.Ending.values().length / Rounds.stride(2));
+    private static final int ROUNDS = Rounds.of("lockstep.rounds", PairHistory.Ending.values().length);
     private static final long SEED = Seeds.get();
 
     @TempDir
     Path directory;
 
     static LongStream seeds() {
-        return LongStream.iterate(SEED, seed -> seed + Rounds.stride(2)).limit(ROUNDS);
+        return LongStream.range(SEED, SEED + ROUNDS);
     }
 
     @ParameterizedTest

@@ -28,7 +28,8 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class PairRestartIT {
     private static final long SEED = Seeds.get();
-    private static final int ROUNDS = Rounds.of("lockstep.rounds", 2);
+    private static final List<List<String>> VICTIMS = List.of(List.of("a"), List.of("b"), List.of("a", "b"));
+    private static final int ROUNDS = Rounds.of("lockstep.rounds", VICTIMS.size());
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int SIZE = 64 << 20;
 
@@ -62,7 +63,7 @@ class PairRestartIT {
             try (Writers _ = new Writers(node("a").uri(), random, history, WRITTEN)) {
                 int writes = history.size() + random.nextInt(2000);
                 await().atMost(TIMEOUT).until(() -> history.size() >= writes);
-                kill();
+                kill(VICTIMS.get(round % VICTIMS.size()));
             }
             awaitPair();
             verify();
@@ -135,10 +136,8 @@ class PairRestartIT {
     }
 
     /// Kills one or both nodes, and sometimes again while they reconnect.
-    private void kill() {
-        List<List<String>> choices = List.of(List.of("a"), List.of("b"), List.of("a", "b"));
-        do {
-            List<String> victims = choices.get(random.nextInt(choices.size()));
+    private void kill(List<String> first) {
+        for (List<String> victims = first; ; victims = VICTIMS.get(random.nextInt(VICTIMS.size()))) {
             System.out.println("kill " + victims);
             victims.forEach(node -> node(node).kill9());
             victims.forEach(this::start);
@@ -149,7 +148,7 @@ class PairRestartIT {
             await().atMost(TIMEOUT)
                     .pollInterval(Duration.ofMillis(5))
                     .until(() -> List.of(state, "running").contains(state("a")));
-        } while (true);
+        }
     }
 
     private void verify() throws IOException {

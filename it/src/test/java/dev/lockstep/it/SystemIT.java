@@ -253,7 +253,6 @@ class SystemIT {
     }
 
     @Test
-    @SoakOnly
     @Order(8)
     void the_guest_outlives_a_reboot_of_the_other_host() {
         int boots = counters(alpha).boots();

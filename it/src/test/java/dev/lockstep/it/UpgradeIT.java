@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Seeds;
-import dev.lockstep.block.SoakOnly;
 import dev.lockstep.block.SoakSource;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -43,9 +42,9 @@ class UpgradeIT {
     private Writers guest;
 
     /// The released primary answers EIO while it stops. So it is killed, or else its guest is paused.
-    @SoakOnly
     @ParameterizedTest
-    @CsvSource({"true, false", "true, true", "false, false", "false, true"})
+    @CsvSource("true, false")
+    @SoakSource({"true, true", "false, false", "false, true"})
     void no_write_fails_or_is_lost(boolean secondaryFirst, boolean paused) throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
         Path released = released("e9fe883");
@@ -79,8 +78,7 @@ class UpgradeIT {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = PREVIOUS)
-    @SoakSource({"1e432fad", "6276c36c"})
+    @ValueSource(strings = {"1e432fad", "6276c36c", PREVIOUS})
     void a_colo_node_pair_with_durable_buffers_is_upgraded_under_a_guest(String release) throws Exception {
         Path released = released(release);
         createDisks();

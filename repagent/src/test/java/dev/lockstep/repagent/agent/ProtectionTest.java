@@ -36,7 +36,9 @@ import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.time.InstantSource;
+import java.time.LocalDateTime;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Random;
 import java.util.Set;
 import org.awaitility.core.ConditionFactory;
@@ -217,6 +219,25 @@ class ProtectionTest {
                 .asBoolean());
         assertArrayEquals(content, read("vm1/V1@bad"));
         guest.close();
+    }
+
+    @Test
+    void a_disk_that_is_written_gets_a_recovery_point_each_second() throws Exception {
+        BlockDevice guest = protect(null);
+        awaitProtected();
+        // A stall of the machine widens a gap, so this waits for any two short ones in a row.
+        soon().until(() -> {
+            change(guest, 1);
+            List<LocalDateTime> times = ask("hub-points", "{'machine': 'vm1'}")
+                    .valueStream()
+                    .map(point -> LocalDateTime.parse(point.path("time").asText()))
+                    .sorted()
+                    .toList();
+            return times.size() > 3
+                    && Duration.between(times.get(times.size() - 3), times.getLast())
+                                    .toSeconds()
+                            <= 2;
+        });
     }
 
     private Path hook(String commands) throws IOException {

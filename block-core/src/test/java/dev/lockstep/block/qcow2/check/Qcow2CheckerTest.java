@@ -244,7 +244,9 @@ class Qcow2CheckerTest {
     @Test
     void a_crash_during_repair_causes_no_further_damage() throws Exception {
         Random random = new Random(Seeds.next("crashes while an image is repaired"));
-        for (int round = 0; round < 10; round++) {
+        int repairs = 0;
+        for (int round = 0; round < 10 || repairs == 0; round++) {
+            assertTrue(round < 100, "no image could be repaired");
             Path path = directory.resolve("crashing");
             PeerImages.create(path, random);
             byte[] image = Damage.of(Files.readAllBytes(path), random);
@@ -264,6 +266,7 @@ class Qcow2CheckerTest {
                 }
             });
             assertTrue(states > 0);
+            repairs++;
         }
     }
 
