@@ -122,7 +122,8 @@ class ClusterCommandsIT {
         setUp("alpha", init).expectSuccess();
         start("alpha");
 
-        String wrongKey = join.replaceFirst("--token \\S+", "--key " + "0".repeat(64));
+        assertTrue(join.matches("join \\S+ --key \\S+ --etcd-hosts \\S+"), "released scripts parse this: " + join);
+        String wrongKey = join.replaceFirst("--key \\S+", "--key " + "0".repeat(64));
         assertRejected("rejected the key", setUp("bravo", wrongKey + " --name bravo --address " + address("bravo")));
         assertRejected("is named 'alpha'", setUp("bravo", join + " --name alpha --address " + address("bravo")));
         assertEquals(List.of(), files("bravo"));

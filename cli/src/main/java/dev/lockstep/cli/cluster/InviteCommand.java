@@ -95,7 +95,8 @@ final class InviteCommand implements Callable<Integer> {
         JoinToken token =
                 validity == null ? null : JoinToken.issue(key, Instant.now().plus(validity));
         List<String> words = new ArrayList<>(List.of(require(file, "--monitor")));
-        words.addAll(token == null ? List.of("--key", key.hex()) : List.of("--token", token.text()));
+        // Scripts take the word after --key from this output, and pass it to `cluster join`.
+        words.addAll(List.of("--key", token == null ? key.hex() : token.text()));
         String certificates = file.get(EtcdOptions.CERTIFICATES);
         boolean isManaged = EtcdOptions.isManaged(file);
         if (isManaged) {

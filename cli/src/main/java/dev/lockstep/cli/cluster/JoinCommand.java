@@ -2,7 +2,6 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.ClusterOption;
-import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyRing;
@@ -11,10 +10,8 @@ import dev.lockstep.cluster.setup.Inviter;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.Callable;
-import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Option;
@@ -34,7 +31,7 @@ import picocli.CommandLine.Parameters;
         footer = {
             "",
             "Example:",
-            "  lockstep cluster join 10.0.0.11:10901 --token - --etcd-hosts 10.0.0.11,10.0.0.12,10.0.0.13"
+            "  lockstep cluster join 10.0.0.11:10901 --key - --etcd-hosts 10.0.0.11,10.0.0.12,10.0.0.13"
         })
 final class JoinCommand implements Callable<Integer> {
 
@@ -47,17 +44,12 @@ final class JoinCommand implements Callable<Integer> {
     private String other = "";
 
     @Option(
-            names = "--token",
-            paramLabel = "TOKEN",
-            description = "A token from `cluster invite`, or - to read it from standard input.")
-    private @Nullable String tokenText;
-
-    @Option(
-            names = "--key",
+            names = {"--key", "--token"},
+            required = true,
             paramLabel = "KEY",
             description =
-                    "The cluster's key instead of a token, or - to read it from standard input, which keeps it out of the process list.")
-    private @Nullable String keyText;
+                    "A token from `cluster invite` or the cluster's key, or - to read it from standard input, which keeps it out of the process list.")
+    private String keyText = "";
 
     @Mixin
     private SetupOptions options = new SetupOptions();
@@ -65,20 +57,17 @@ final class JoinCommand implements Callable<Integer> {
     @Override
     public Integer call() throws IOException, InterruptedException {
         Address.Tcp monitor = HostAddress.parse("HOST", other, SetupOptions.PORT_DEFAULT + 1);
-        if ((keyText == null) == (tokenText == null)) {
-            throw new UsageError("pass either --token or --key; `lockstep cluster invite` prints the whole command");
-        }
         boolean isRepeat = Files.exists(ClusterOption.defaultFile());
         if (isRepeat) {
             options.fillFrom(ClusterOption.readDefault());
         }
         SetupOptions.Host host = options.host(monitor);
         Inviter inviter = new Inviter(monitor);
-        ClusterKey key = tokenText == null
-                ? ClusterKey.parse(secret(Objects.requireNonNull(keyText)))
-                : inviter.redeem(
-                        JoinToken.parse(secret(tokenText)),
-                        isRepeat ? host.directory().resolve(KeyRing.FILE) : null);
+        String secret = secret(keyText);
+        ClusterKey key = JoinToken.resembles(secret)
+                ? inviter.redeem(
+                        JoinToken.parse(secret), isRepeat ? host.directory().resolve(KeyRing.FILE) : null)
+                : ClusterKey.parse(secret);
         Inviter.Admission admission = inviter.admit(host, key);
         SetupRun setup = new SetupRun(host, new HostSetup(host, admission.mayFoundEtcd(), admission.isKnown()));
         setup.run(key);

@@ -196,7 +196,7 @@ final class DemoStage implements AutoCloseable {
         String line = Stream.of(arguments)
                 .map(word -> word.contains(" ") || word.contains("?") ? "'" + word + "'" : word)
                 .collect(Collectors.joining(" "));
-        print("$ lockstep " + line.replaceAll("(--token|--key) \\S+", "$1 ..."));
+        print("$ lockstep " + line.replaceAll("--key \\S+", "--key ..."));
     }
 
     /// Returns the command that starts Lockstep: the launcher, which uses a start-up cache for each subcommand, or

@@ -35,6 +35,11 @@ public final class JoinToken {
         return new JoinToken(seconds, Arrays.copyOf(key.derive("lockstep join token " + seconds), SECRET_BYTES));
     }
 
+    /// Whether a text is a token, even an incomplete one, rather than a [ClusterKey].
+    public static boolean resembles(String text) {
+        return text.contains(".");
+    }
+
     /// Parses what [#text] returns.
     public static JoinToken parse(String text) throws IOException {
         Matcher parts = TEXT.matcher(TextFile.strip(text));
