@@ -9,85 +9,26 @@ import dev.lockstep.block.SoakOnly;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.List;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
-import java.util.function.Consumer;
-import java.util.stream.Stream;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.MethodOrderer;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.TestInstance;
-import org.junit.jupiter.api.TestMethodOrder;
-import org.junit.jupiter.api.extension.RegisterExtension;
-import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 
 /// Carries out `docs/cluster.md` and `docs/guests.md` on three [Hosts] under systemd and libvirt.
 ///
-/// The tests are [Stages], each of which ends with a healthy cluster and a running guest `vm1`. That is a
-/// [UefiGuest] first, and from order 100 on a [CounterGuest], which boots faster.
+/// The guest is a [UefiGuest] first, and from order 100 on a [CounterGuest], which boots faster.
 @NeedsRoot
 @Isolated("under the load of other tests, a host would count as lost")
-@TestInstance(TestInstance.Lifecycle.PER_CLASS)
-@TestMethodOrder(MethodOrderer.OrderAnnotation.class)
-class ClusterSystemIT {
-    private static final Guide GUIDE = Guide.read("cluster").and("guests");
+class ClusterSystemIT extends ClusterGuestStages {
     private static final String DISK =
             GUIDE.get("<disk").replace("'data'", "'vm1'").replace("vdc", "vda");
-    private static final String[] NAMES = {"alpha", "bravo", "charlie"};
     private static final String REPLICA = "/var/lib/lockstep/pool/vm1@*/disk.raw";
     private static final String RUNS_GUEST = "test -e /run/libvirt/qemu/vm1.pid";
-
-    @SuppressWarnings("NullAway.Init")
-    private Hosts hosts;
-
-    private final UefiGuest uefi = new UefiGuest("vm1");
-
-    @RegisterExtension
-    final Stages stages = new Stages(() -> all().forEach(host -> System.out.println(
-            host.attempt("journalctl -n 80 -u 'lockstep*' -u 'libvirt*'; timeout 20 lockstep cluster status")
-                    .output())));
-
-    @BeforeAll
-    void boot(@TempDir Path temporary) {
-        hosts = Hosts.withPackage(temporary, NAMES);
-    }
-
-    @AfterAll
-    void removeHosts() {
-        hosts.close();
-    }
-
-    @Test
-    @Order(1)
-    void the_guide_leads_to_a_highly_available_guest() throws Exception {
-        String install =
-                Guide.read("install").get("apt-get install").lines().findFirst().orElseThrow();
-        concurrently(all(), host -> host.run(install + "\n" + GUIDE.get("apt-get install")));
-        new GuestStateScenarios(all(), UefiGuest.install(hosts.get("alpha"), uefi.name())).followGuide();
-    }
-
-    private GuestStateScenarios state() {
-        return new GuestStateScenarios(all(), uefi);
-    }
 
     @Test
     @Order(2)
     void a_failover_keeps_changes_of_the_definition_and_the_firmware_state() throws IOException {
         state().failOverAfterChanges();
-    }
-
-    @Test
-    @SoakOnly
-    @Order(3)
-    void the_firmware_state_follows_a_migration() {
-        state().migrate();
     }
 
     @Test
@@ -97,55 +38,9 @@ class ClusterSystemIT {
     }
 
     @Test
-    @SoakOnly
-    @Order(5)
-    void saved_memory_is_resumed() {
-        state().resumeSavedMemory();
-    }
-
-    @Test
-    @SoakOnly
-    @Order(6)
-    void an_unprotected_guest_starts_on_older_data_only_on_request() {
-        state().loseUnprotectedGuest();
-    }
-
-    @Test
-    @SoakOnly
-    @Order(7)
-    void firmware_changes_during_a_hosts_shutdown_reach_the_next_host() {
-        state().powerOffHost();
-    }
-
-    @Test
-    @SoakOnly
-    @Order(8)
-    void a_stopped_domain_is_imported_for_vhost_user() {
-        state().importStopped();
-    }
-
-    @Test
-    @SoakOnly
-    @Order(9)
-    void the_key_is_replaced_under_a_guest_and_an_offline_host_returns() {
-        state().rotateKey();
-    }
-
-    @Test
     @Order(30)
     void a_quiesced_snapshot_restores_the_disks_the_firmware_state_and_the_definition() {
         new GuestSnapshotScenarios(all(), uefi).revert();
-    }
-
-    @Test
-    @SoakOnly
-    @Order(31)
-    void another_host_completes_the_revert_of_a_guest() {
-        new GuestSnapshotScenarios(all(), uefi).interruptRevert();
-    }
-
-    private GuestOperations operations() {
-        return new GuestOperations(all(), uefi);
     }
 
     @Test
@@ -169,13 +64,6 @@ class ClusterSystemIT {
     void a_poweroff_of_all_hosts_loses_no_write() {
         operations().powerOffAllHosts();
         operations().assertStartedInOrder();
-    }
-
-    @Test
-    @SoakOnly
-    @Order(53)
-    void the_guest_rides_out_a_long_outage_of_the_switch() {
-        operations().switchOutage();
     }
 
     @Test
@@ -357,7 +245,6 @@ class ClusterSystemIT {
     }
 
     @Test
-    @SoakOnly
     @Order(108)
     void the_guest_starts_after_a_reboot_of_its_host_and_after_a_power_failure() throws Exception {
         Host host = guestHost();
@@ -468,22 +355,7 @@ class ClusterSystemIT {
         return host.attempt(RUNS_GUEST).exit() == 0;
     }
 
-    private static void concurrently(List<Host> some, Consumer<Host> action)
-            throws InterruptedException, ExecutionException {
-        try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
-            for (Future<?> done : some.stream()
-                    .map(host -> threads.submit(() -> action.accept(host)))
-                    .toList()) {
-                done.get();
-            }
-        }
-    }
-
     private List<Host> othersThan(Host host) {
         return all().stream().filter(other -> !other.equals(host)).toList();
-    }
-
-    private List<Host> all() {
-        return Stream.of(NAMES).map(hosts::get).toList();
     }
 }
