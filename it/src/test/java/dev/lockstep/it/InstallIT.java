@@ -98,7 +98,8 @@ class InstallIT {
     @Test
     void a_pair_of_the_first_release_is_upgraded_under_its_guest() throws Exception {
         System.out.printf("-Dlockstep.seed=%d%n", SEED);
-        // That release had no package, so this combines its program with the current runtime and service.
+        // That release had no package, so this combines its program with the current runtime and the first
+        // packaged unit. The current unit would wait for a notification that the program does not send.
         shell(clone, """
             released=$(dirname "$('%s/released')")
             rm -rf old; dpkg-deb -R dist/lockstep_*.deb old
@@ -107,6 +108,7 @@ class InstallIT {
             mkdir -p $home/colo/target
             cp -a "$released"/colo/target/{lockstep.jar,lib,native} $home/colo/target
             sed '1a export JAVA_HOME=/usr/lib/lockstep/runtime LOCKSTEP_NO_BUILD=1' "$released/lockstep" >$home/lockstep
+            git show 1e432fad:packaging/lockstep@.service >"$(find old -path '*/systemd/system/lockstep@.service')"
             sed -i 's/^Version: .*/Version: 0.1.0/' old/DEBIAN/control
             dpkg-deb -Znone --root-owner-group -b old dist/old.deb""".formatted(Debian13.RIGS));
         String a = " --monitor unix:/run/lockstep/a.mon";
