@@ -142,6 +142,18 @@ class MemberSimulationTest {
     }
 
     @Test
+    void a_secondary_is_resynchronised_after_a_failed_flush_that_the_primary_has_not_seen() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            begin(world, 3, 0);
+            MemberHost secondary = world.host("C");
+            secondary.step(new Event.DiskFailed("a write-back failed", /* flush= */ true));
+            assertTrue(secondary.up().lostUnflushedWrites);
+            world.runUntil(() -> !secondary.up().lostUnflushedWrites, 60_000, "the secondary is resynchronised");
+            world.recover();
+        });
+    }
+
+    @Test
     void a_healthy_volume_serves_without_the_arbiter() {
         forEachHistory(1, world -> {
             begin(world, 3, 0);

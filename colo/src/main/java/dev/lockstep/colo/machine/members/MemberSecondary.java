@@ -30,12 +30,23 @@ final class MemberSecondary {
         switch (event) {
             case Event.Clock _ -> {
                 MemberAcceptance.giveUpIfRemoved(t);
+                leaveAfterLostWrites(t);
                 Election.clock(t);
             }
             case Event.PeerRequest request -> answer(t, request);
             case Event.OperatorCommand command -> execute(t, command);
             case Event.RemoteFailed(var _, String reason) when t.peer.session.isPresent() -> t.report(reason);
             default -> {}
+        }
+    }
+
+    /// Ends a session that has outlasted a failed flush, when the test of the disk begins. The primary has then
+    /// received
+    /// no error, and would count the member as in sync. Only a resync restores the writes.
+    private static void leaveAfterLostWrites(MemberTransition t) {
+        boolean testing = t.node.diskFailure.filter(it -> it.test().call() != 0).isPresent();
+        if (testing && t.node.lostUnflushedWrites && t.node.isIdle() && t.peer.session.isPresent()) {
+            long _ = fence(t, "the local disk has failed a flush");
         }
     }
 
