@@ -20,6 +20,8 @@ import org.jspecify.annotations.Nullable;
 
 /// Determines what each copy of a volume has, why the volume is unavailable, and what makes it serve. It does no I/O.
 final class Diagnosis {
+    private static final String NOT_RUNNING = " has no data, or is still starting";
+
     private final ClusterView view;
     private final VolumeRecord volume;
     private final Map<String, HostReport> reports;
@@ -124,6 +126,11 @@ final class Diagnosis {
     }
 
     /// Returns why a host's copy cannot become the primary, as a clause that begins with its name.
+    /// Whether a host's copy cannot be chosen only because its replica has not started.
+    boolean mayBeStarting(String host) {
+        return copies.stream().anyMatch(it -> (host + NOT_RUNNING).equals(it.obstacle()));
+    }
+
     private @Nullable String obstacle(String host) {
         HostReport report = reports.get(host);
         if (view.isRemoved(host)) {
@@ -137,8 +144,7 @@ final class Diagnosis {
             if (report.poolFault() != null) {
                 return host + " cannot use its pool";
             }
-            return host
-                    + (failure.isPresent() ? " has a replica that has failed" : " has no data, or is still starting");
+            return host + (failure.isPresent() ? " has a replica that has failed" : NOT_RUNNING);
         }
         if (facts(host).isEmpty()) {
             return host + " runs an older release, and has to be upgraded to be chosen";

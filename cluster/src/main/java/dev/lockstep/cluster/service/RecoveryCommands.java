@@ -25,6 +25,7 @@ import java.util.Optional;
 /// The commands that show the copies of a volume, and make it serve from the one that an operator chooses.
 final class RecoveryCommands {
     private static final Duration TIMEOUT = Duration.ofSeconds(90);
+    private static final Duration START_TIMEOUT = Duration.ofSeconds(15);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
 
     /// A node rejects a promotion until it has read the newest membership record, or has found it missing.
@@ -115,8 +116,7 @@ final class RecoveryCommands {
 
     private void recover(Recover request) throws IOException, InterruptedException {
         long deadline = System.nanoTime() + TIMEOUT.toNanos();
-        peers.awaitLeases(request.from()::equals);
-        Survey survey = survey(request.name());
+        Survey survey = awaitStart(request);
         String id = survey.status().id();
         boolean promoted = false;
         int rejections = 0;
@@ -144,6 +144,18 @@ final class RecoveryCommands {
             survey = survey(request.name());
         }
         peers.awaitServing(request.name(), id, 0);
+    }
+
+    /// Surveys the volume once the chosen host has had time to take its lease and to start its replica.
+    private Survey awaitStart(Recover request) throws IOException, InterruptedException {
+        peers.awaitLeases(request.from()::equals);
+        long deadline = System.nanoTime() + START_TIMEOUT.toNanos();
+        Survey survey = survey(request.name());
+        while (survey.diagnosis().mayBeStarting(request.from()) && System.nanoTime() - deadline < 0) {
+            Thread.sleep(POLL_INTERVAL);
+            survey = survey(request.name());
+        }
+        return survey;
     }
 
     /// @param promoted whether the chosen host has been promoted. If it is drained, it hands the role on at once
