@@ -28,7 +28,7 @@ class ShardsTest {
     private record Assignment(int part, int seconds, String name) {}
 
     @ParameterizedTest
-    @ValueSource(ints = {1, 9})
+    @ValueSource(ints = {1, 10})
     void every_test_class_is_in_exactly_one_part(int parts) throws IOException {
         List<Assignment> assignments = assignments(parts);
         assertEquals(
@@ -43,9 +43,9 @@ class ShardsTest {
     @Test
     void the_parts_of_the_workflow_are_balanced() throws IOException {
         String workflow = Files.readString(Lockstep.ROOT.resolve(".github/workflows/soak.yml"));
-        assertTrue(workflow.contains("part: [1, 2, 3, 4, 5, 6, 7, 8, 9]\n"), workflow);
+        assertTrue(workflow.contains("part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]\n"), workflow);
         Map<Integer, Integer> totals =
-                assignments(9).stream().collect(groupingBy(Assignment::part, summingInt(Assignment::seconds)));
+                assignments(10).stream().collect(groupingBy(Assignment::part, summingInt(Assignment::seconds)));
         // A class cannot be divided, so the longest one may exceed the other parts.
         int longestClass = assignments(1).getFirst().seconds();
         assertTrue(
