@@ -100,7 +100,7 @@ class PairDrivesIT {
         FAIL_ALL(Layout.PAIR_EXT4),
         FAIL_LONE_PRIMARY(Layout.PAIR_EXT4),
         FREEZE_PRIMARY(Layout.MEMBERS_XFS),
-        FREEZE_SECONDARY(Layout.PAIR_EXT4),
+        FREEZE_SECONDARY(Layout.PAIR_XFS),
         HANG_PRIMARY(Layout.PAIR_XFS),
         HANG_STATE(Layout.PAIR_EXT4);
 

@@ -82,7 +82,11 @@ final class DataPath implements AutoCloseable {
         outOfSync = OutOfSyncTracker.open(options.state, nodes, watched);
         try {
             secondary = new SecondaryExecutor(
-                    host, new LocalDisk(disk, unreported, outOfSync, snapshots), guest, options.buffers);
+                    host,
+                    new LocalDisk(disk, unreported, outOfSync, snapshots),
+                    guest,
+                    options.buffers,
+                    file -> new WatchedFile(new Gate(file), watch));
         } catch (IOException e) {
             outOfSync.close();
             throw e;

@@ -16,14 +16,18 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.function.UnaryOperator;
 
 /// The directory of durable buffers, which is created if it is missing. Open files are locked, so two
 /// nodes cannot share them. Not thread-safe.
 final class BufferDirectory implements DurableBuffers.Files {
     private final Path directory;
+    private final UnaryOperator<BlockDevice> decorator;
     private final Map<String, FileDevice> opened = new HashMap<>();
 
-    BufferDirectory(Path directory) {
+    /// @param decorator wraps each file that [#open] returns
+    BufferDirectory(Path directory, UnaryOperator<BlockDevice> decorator) {
+        this.decorator = decorator;
         this.directory = directory;
     }
 
@@ -31,7 +35,7 @@ final class BufferDirectory implements DurableBuffers.Files {
     public BlockDevice open(String name) throws BlockException {
         FileDevice device = opened.get(name);
         if (device != null) {
-            return device;
+            return decorator.apply(device);
         }
         Path file = directory.resolve(name);
         try {
@@ -46,7 +50,7 @@ final class BufferDirectory implements DurableBuffers.Files {
         PageCache.evict(file);
         device = FileDevice.open(FileOptions.of(file));
         opened.put(name, device);
-        return device;
+        return decorator.apply(device);
     }
 
     @Override

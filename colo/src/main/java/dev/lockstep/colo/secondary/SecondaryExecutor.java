@@ -1,5 +1,6 @@
 package dev.lockstep.colo.secondary;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferStore;
@@ -69,7 +70,10 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
     private volatile boolean flushFailed;
 
     /// Opens the buffers. The guest is refused until [#restore] or a session gives it a checkpoint.
-    public SecondaryExecutor(Host host, LocalDisk disk, GuestGate guest, BufferSettings settings)
+    ///
+    /// @param watch applies the I/O time-out to a file of the buffers
+    public SecondaryExecutor(
+            Host host, LocalDisk disk, GuestGate guest, BufferSettings settings, UnaryOperator<BlockDevice> watch)
             throws BlockException {
         this.host = host;
         this.settings = settings;
@@ -77,8 +81,10 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
             case null -> null;
             case Buffers.Ram _ -> BufferSource.of(settings.decorator().apply(BufferStore.inMemory()));
             case Buffers.Directory directory ->
-                BufferSource.of(settings.decorator().apply(BufferStore.inDirectory(directory.path())));
-            case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path));
+                BufferSource.of(settings.decorator()
+                        .apply((name, size) -> watch.apply(
+                                BufferStore.inDirectory(directory.path()).create(name, size))));
+            case Buffers.Durable(Path path) -> DurableBuffers.open(new BufferDirectory(path, watch));
         };
         this.disk = disk;
         this.outOfSync = disk.outOfSync();

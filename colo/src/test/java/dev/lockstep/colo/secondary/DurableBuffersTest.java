@@ -199,7 +199,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
         SecondaryStack stack = new SecondaryStack(
                 new Gate(disk),
                 new GuestGate(disk),
-                DurableBuffers.open(new BufferDirectory(directory)),
+                DurableBuffers.open(new BufferDirectory(directory, file -> file)),
                 16 * MIB,
                 this,
                 it -> it);
@@ -208,7 +208,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     }
 
     private SecondaryStack restart(BlockDevice disk, Identity checkpoint) throws BlockException {
-        DurableBuffers buffers = DurableBuffers.open(new BufferDirectory(directory));
+        DurableBuffers buffers = DurableBuffers.open(new BufferDirectory(directory, file -> file));
         SecondaryStack stack =
                 new SecondaryStack(new Gate(disk), new GuestGate(disk), buffers, 16 * MIB, this, it -> it);
         assertTrue(stack.requireBuffers().adopt(new DurableRecord(Standing.FOLLOWING, checkpoint, true, false)));

@@ -41,8 +41,7 @@ final class MemberSecondary {
     }
 
     /// Ends a session that has outlasted a failed flush, when the test of the disk begins. The primary has then
-    /// received
-    /// no error, and would count the member as in sync. Only a resync restores the writes.
+    /// received no error, and would count the member as in sync. Only a resync restores the writes.
     private static void leaveAfterLostWrites(MemberTransition t) {
         boolean testing = t.node.diskFailure.filter(it -> it.test().call() != 0).isPresent();
         if (testing && t.node.lostUnflushedWrites && t.node.isIdle() && t.peer.session.isPresent()) {
