@@ -288,7 +288,7 @@ record Guest(
     private Guest edit(Consumer<Draft> change) {
         Draft draft = new Draft();
         change.accept(draft);
-        if (draft.phase != Phase.RUNNING) {
+        if (!draft.build().hasInstance()) {
             draft.histories = Map.of();
         }
         Guest next = draft.build();

@@ -23,7 +23,7 @@ import java.time.Duration;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// What happens to a guest when QEMU, a service, a host or the network fails.
 @Slow
@@ -125,13 +125,19 @@ class GuestFaultsTest {
     }
 
     @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void a_guest_is_restarted_if_writes_were_discarded_while_its_service_was_down(boolean killed) throws IOException {
+    @CsvSource({"false, false", "true, false", "true, true"})
+    void a_guest_is_restarted_if_writes_were_discarded_while_its_service_was_down(boolean killed, boolean migrating)
+            throws IOException {
         GuestSite.run(site -> {
             // The guest is not restarted elsewhere during the outage.
             site.call(GuestCalls.ADD, new GuestCalls.Add(VM, 600L, null, true, 0));
             site.charlie.stop();
             CountingGuest _ = site.awaitBoot(VM, 1);
+            if (migrating) {
+                site.alpha.libvirt().setMigrationTime(Duration.ofSeconds(20));
+                site.call(GuestCalls.MIGRATE, new GuestCalls.Migrate(VM, "bravo", 0));
+                await(() -> site.bravo.libvirt().definition(VM).isPresent());
+            }
             if (killed) {
                 site.alpha.kill();
             } else {
