@@ -59,6 +59,12 @@ class ClusterGuestFaultsIT extends ClusterGuestStages {
     }
 
     @Test
+    @Order(6)
+    void the_uefi_variables_survive_a_slow_import_and_a_resume_through_libvirt() {
+        state().resumeAfterSlowImport();
+    }
+
+    @Test
     @Order(7)
     void the_key_is_replaced_under_a_guest_and_an_offline_host_returns() {
         state().rotateKey();

@@ -46,22 +46,21 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         guest.run(alpha, "uefi-variable switched");
         // The write may have completed without this replica.
         alpha.eventually("grep -qa switched /var/lib/lockstep/pool/vm1-nvram@*/disk.raw");
-        assertEquals(1, alpha.attempt("grep -qa switched " + VARIABLES).exit());
+        alpha.run("test ! -e %1$s; test -s %1$s.replaced; ! grep -qa switched %1$s.replaced".formatted(VARIABLES));
         guest.run(alpha, "uefi-variable before");
-        assertEquals("ok", repeatSwitchWithoutFileAndLibvirt(alpha));
+        assertEquals("ok", repeatSwitchWithoutLibvirt(alpha));
 
         alpha.run(GUIDE.get("lockstep guest add vm1 --restart-after").replace("10", "5"));
         assertTrue(alpha.run("lockstep guest add vm1 --json").matches("(?s).*\"restartAfterSeconds\" *: *5\\b.*"));
     }
 
     /// Returns the helper's reply to a switch of UEFI variables that is already complete.
-    private static String repeatSwitchWithoutFileAndLibvirt(Host host) {
+    private static String repeatSwitchWithoutLibvirt(Host host) {
         return host.run("""
             file=%s uuid=$(virsh -q domuuid vm1)
-            mkdir -p down; ln -sf /bin/false down/virsh; mv $file $file.moved
+            mkdir -p down; ln -sf /bin/false down/virsh
             printf '%%s\\n' "switch-nvram $uuid" $file vm1-nvram /run/lockstep/cluster.sock |
-              PATH=$PWD/down:$PATH /usr/libexec/lockstep/guest-helper
-            mv $file.moved $file""".formatted(VARIABLES));
+              PATH=$PWD/down:$PATH /usr/libexec/lockstep/guest-helper""".formatted(VARIABLES));
     }
 
     /// Kills an import when it has switched the first disk, and has begun to copy the second.
@@ -85,6 +84,8 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         Host unfit = othersThan(dead).getFirst();
         List.of(dead, heir).forEach(host -> host.run("cp %s /opt/local.iso".formatted(UefiGuest.ISO)));
         Files.writeString(dead.file("root/data.xml"), GUIDE.get("<disk"));
+        dead.run("virsh desc vm1 --config --title draft; EDITOR='sed -i s/draft/edited/' "
+                + GUIDE.get("lockstep guest edit"));
         dead.run("""
             mkdir -p files; echo attached >files/word; mkfs.ext4 -q -d files data.raw 4M
             lockstep volume create data --from data.raw
@@ -98,10 +99,14 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         guest.write(dead, "last");
         guest.run(dead, "tpm-value earlier");
         writeTpmWithDelay(dead, "last");
+        dead.run("systemctl kill -s STOP lockstep@cluster; virsh desc vm1 --config --title stranded");
         dead.cutPower();
         guest.assertHas(heir, "last");
         assertEquals("attached", guest.run(heir, "cat /mnt/vdc/word; umount /mnt/vdc"));
+        assertEquals("edited", heir.run("virsh desc vm1 --title"));
         dead.powerOn();
+        awaitNote(heir, "before a change of its definition was replicated");
+        dead.run("cd /var/lib/lockstep-guests; grep stranded *.xml; rm *.xml");
 
         heir.run("""
             virsh detach-disk vm1 vdc --persistent
@@ -270,6 +275,41 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         other.run("""
             lockstep guest stop vm2; lockstep guest remove vm2
             for volume in vda vda-2 vdb vdc nvram tpm; do lockstep volume delete vm2-$volume; done""");
+    }
+
+    /// Imports a running guest whose switch of the UEFI variables times out, and resumes it with `virsh start`.
+    void resumeAfterSlowImport() {
+        Host host = hosts.getFirst();
+        String replica = "/var/lib/lockstep/pool/vm3-nvram@*/disk.raw";
+        String file = VARIABLES.replace("vm1", "vm3");
+        UefiGuest third = UefiGuest.install(host, "vm3");
+        third.awaitBoot(host);
+        third.write(host, "saved");
+        String boot = third.bootId(host);
+        host.run("""
+            install /dev/stdin /usr/local/bin/virsh <<'END'
+            #!/bin/bash
+            [[ $* == *query-jobs* ]] || exec /usr/bin/virsh "$@"
+            END""");
+        assertContains(host.attempt("lockstep guest import vm3").errors(), "QEMU cannot switch its UEFI variables");
+        // The write stands for a late copy of the file, which QEMU's job does not notice.
+        host.run("""
+            systemctl stop lockstep-guest.socket 'lockstep-guest@*'
+            lockstep io -f raw -c 'write 0 4k' 'nbd+unix:///vm3-nvram?socket=/run/lockstep/cluster.sock'
+            rm /usr/local/bin/virsh
+            printf '%%s\\n' "switch-nvram $(virsh -q domuuid vm3)" %s vm3-nvram /run/lockstep/cluster.sock |
+              /usr/libexec/lockstep/guest-helper | grep -x ok
+            systemctl start lockstep-guest.socket""".formatted(file));
+        host.eventually("cmp %s.replaced %s".formatted(file, replica));
+
+        host.run("virsh managedsave vm3");
+        awaitNote(host, "its memory is saved");
+        host.run("virsh start vm3; test ! -e %s; virsh dumpxml vm3 | grep vm3-nvram".formatted(file));
+        third.assertHas(host, "saved");
+        assertEquals(boot, third.bootId(host));
+        third.run(host, "uefi-variable resumed");
+        host.eventually("grep -qa resumed " + replica);
+        host.run("lockstep guest stop vm3 --force; lockstep guest delete vm3 --yes");
     }
 
     /// Imports a stopped [CounterGuest] with vhost-user-blk, and starts it.

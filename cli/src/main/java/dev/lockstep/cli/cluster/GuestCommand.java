@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.importer.GuestImport;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
@@ -30,6 +31,7 @@ import picocli.CommandLine.Parameters;
             GuestCommand.Start.class,
             GuestCommand.Stop.class,
             GuestCommand.Migrate.class,
+            GuestCommand.Edit.class,
             GuestSetCommand.class,
             GuestCommand.Remove.class,
             GuestDeleteCommand.class
@@ -45,7 +47,7 @@ public final class GuestCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: import, add, clone, list, start, stop, migrate, set, remove or delete");
+                "a command is required: import, add, clone, list, start, stop, migrate, edit, set, remove or delete");
     }
 
     /// A command that stores a request for one guest, and waits for its result.
@@ -80,6 +82,11 @@ public final class GuestCommand implements Callable<Integer> {
             print(status, status);
         }
 
+        final void print(GuestCalls.Added added) {
+            added.warnings().forEach(it -> printProgress("warning: " + it));
+            print(added, added.status());
+        }
+
         final void print(Record reply, GuestStatus status) {
             status.notes().forEach(it -> printProgress("note: " + it));
             String place = status.state() == GuestStatus.State.STOPPED ? "" : " on " + status.host();
@@ -106,13 +113,28 @@ public final class GuestCommand implements Callable<Integer> {
 
         @Override
         void run(ClusterClient client, String guest, long seconds) throws IOException, InterruptedException {
-            GuestCalls.Added added = add(client, new GuestCalls.Add(guest, restartAfter, null, true, seconds));
-            added.warnings().forEach(it -> printProgress("warning: " + it));
-            print(added, added.status());
+            print(add(client, new GuestCalls.Add(guest, restartAfter, null, true, seconds)));
         }
 
         GuestCalls.Added add(ClusterClient client, GuestCalls.Add request) throws IOException, InterruptedException {
             return client.call(GuestCalls.ADD, request);
+        }
+    }
+
+    @Command(
+            name = "edit",
+            description = {
+                "Edit a guest's libvirt definition, and return when the change is replicated.",
+                "",
+                "Run it as root on the guest's host. It runs `virsh edit`, which opens VISUAL or EDITOR, and then"
+                        + " `lockstep guest import`, which copies new disks and ISO images into volumes. The change takes"
+                        + " effect at the guest's next start."
+            },
+            footer = {"", "Example:", "  lockstep guest edit vm1"})
+    static final class Edit extends Request {
+        @Override
+        void run(ClusterClient client, String guest, long seconds) throws IOException, InterruptedException {
+            print(GuestImport.edit(client, guest, seconds, this::printProgress));
         }
     }
 

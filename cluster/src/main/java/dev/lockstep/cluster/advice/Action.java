@@ -40,8 +40,10 @@ public enum Action {
     CORRECT_CATALOG,
     /// Give the `host`, or else another one, libvirt and all that the `guest` uses.
     PREPARE_HOST,
-    /// Correct the definition of the `guest` with `virsh edit` on the `host`.
+    /// Correct the definition of the `guest` with `guest edit` on the `host`.
     EDIT_DOMAIN,
+    /// Take what the `guest` needs from the definition at the path `item` on the `host`, and delete that file.
+    REVIEW_DEFINITION,
     /// Do what the message states on the `host`, before the `guest` has to migrate. The note is a notice.
     PREPARE_MIGRATION,
     /// Stop the `guest`, and start it again.

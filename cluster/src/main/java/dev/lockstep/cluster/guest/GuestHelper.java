@@ -20,6 +20,7 @@ import java.net.UnixDomainSocketAddress;
 import java.nio.channels.Channels;
 import java.nio.channels.SocketChannel;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.Base64;
 import java.util.HashMap;
@@ -43,6 +44,7 @@ import java.util.zip.GZIPInputStream;
 public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements Libvirt {
     private static final String NO_REPLY = "the helper did not reply; see journalctl -u 'lockstep-guest@*'";
     private static final int PROBE_TIMEOUT_MILLIS = 3000;
+    private static final Path RECORDS = Path.of("/var/lib/lockstep-guests");
 
     /// Keeps a guest's record below etcd's limit for a request.
     private static final int MAX_REPLY_BYTES = 512 << 10;
@@ -61,7 +63,32 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
         if (parts.length != 5) {
             throw new IOException("the helper's reply is invalid");
         }
-        return new Inspection(!parts[1].isBlank(), parts[2].strip(), parts[3].strip(), parts[0].equals("snapshots"));
+        // The helper of release 8b517ea5 reports no revisions.
+        String[] revisions = (parts[4] + "..").split("\\.", -1);
+        return new Inspection(
+                !parts[1].isBlank(),
+                parts[2].strip(),
+                parts[3].strip(),
+                parts[0].equals("snapshots"),
+                revisions[1],
+                revisions[2]);
+    }
+
+    @Override
+    public void markStored(String uuid, String revision) throws IOException {
+        String _ = call("mark-stored " + uuid, revision + "\n");
+    }
+
+    @Override
+    public List<String> keptDefinitions() throws IOException {
+        try (Stream<Path> files = Files.list(RECORDS)) {
+            return files.map(Path::toString)
+                    .filter(it -> it.endsWith(".xml"))
+                    .sorted()
+                    .toList();
+        } catch (NoSuchFileException _) {
+            return List.of();
+        }
     }
 
     @Override

@@ -145,6 +145,9 @@ final class GuestState {
                             media),
                     observe(old, known.filter(LocalState::replaced).isPresent(), seen, next, live, paused, foreign));
         });
+        if (current[0] && !seen.revision().equals(seen.storedRevision())) {
+            libvirt.markStored(stored.uuid(), seen.revision());
+        }
         return current[0];
     }
 
@@ -233,6 +236,7 @@ final class GuestState {
         }
         if (domain.addOutageSettings()) {
             libvirt.define(definition.uuid(), domain.text());
+            syncDefinition(name);
         }
         Semaphore turn = turns(name).firmware();
         turn.acquire();

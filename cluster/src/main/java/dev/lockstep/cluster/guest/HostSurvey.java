@@ -31,6 +31,7 @@ final class HostSurvey {
         return List.of(
                 guest.definition(),
                 guest.host(),
+                guest.deposed(),
                 GuestPolicy.of(view, guest.name()).hosts(),
                 view.catalog().get(Passthrough.PREFIX + guest.name()));
     }
@@ -47,13 +48,14 @@ final class HostSurvey {
 
     private Readiness examine(List<Guest> guests, Map<String, String> errors) throws IOException, InterruptedException {
         Set<String> wanted = updateNeeds(guests.stream().map(Guest::definition).toList());
+        List<String> kept = host.libvirt().keptDefinitions();
         Set<String> missing;
         try {
             missing = host.libvirt().missing(wanted);
         } catch (IOException _) {
             // A host without libvirt is normal. One whose libvirt returns may have another version.
             Map<String, String> none = dryRuns.update(List.of());
-            return new Readiness(false, Map.of(), none, errors);
+            return new Readiness(false, Map.of(), none, errors, kept);
         }
         Libvirt.Memory memory = host.libvirt().memory();
         Map<String, List<String>> lacks = new TreeMap<>();
@@ -68,7 +70,7 @@ final class HostSurvey {
             }
         }
         lacks.values().removeIf(List::isEmpty);
-        return new Readiness(true, lacks, dryRuns.update(allowed), errors);
+        return new Readiness(true, lacks, dryRuns.update(allowed), errors, kept);
     }
 
     /// Returns the needs of all definitions.

@@ -6,6 +6,7 @@ import dev.lockstep.nbd.Address;
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.Consumer;
@@ -31,7 +32,15 @@ public interface Libvirt {
     /// @param next its XML for the next start; empty if it is not persistent
     /// @param live the XML of its instance, or again that for the next start
     /// @param snapshots whether libvirt has snapshots of it
-    record Inspection(boolean saved, String next, String live, boolean snapshots) {}
+    /// @param revision identifies `next`, or a definition that it has just replaced; empty if it is not persistent
+    /// @param storedRevision the last argument of [Libvirt#markStored]; empty if there is none
+    record Inspection(
+            boolean saved, String next, String live, boolean snapshots, String revision, String storedRevision) {
+        /// Whether the definition has changed since the cluster last stored it from this host.
+        boolean hasUnstoredChange() {
+            return !next.isEmpty() && !storedRevision.isEmpty() && !revision.equals(storedRevision);
+        }
+    }
 
     /// The machine's memory.
     ///
@@ -57,6 +66,8 @@ public interface Libvirt {
         FORGET,
         /// Ends the effect of [Libvirt#gateTpm].
         UNGATE,
+        /// Durably copies the definition to one of the [Libvirt#keptDefinitions].
+        KEEP_DEFINITION,
         /// Destroys and undefines the domain.
         DISCARD
     }
@@ -82,6 +93,14 @@ public interface Libvirt {
 
     /// Makes a domain persistent, and disables libvirt's autostart for it.
     void define(String uuid, String xml) throws IOException;
+
+    /// Durably records that the cluster has stored an [Inspection#revision]. While the domain is [followed][#follow],
+    /// libvirt starts it with no other one.
+    void markStored(String uuid, String revision) throws IOException;
+
+    /// Returns the paths of the files from [Verb#KEEP_DEFINITION] that the operator has not deleted, in order. Each
+    /// contains its domain's UUID. It works without libvirt.
+    List<String> keptDefinitions() throws IOException;
 
     /// Returns [Instance#OFF] for an unknown domain. It fails once the host shuts its guests down.
     Instance state(String uuid) throws IOException;
@@ -111,12 +130,12 @@ public interface Libvirt {
     /// not block.
     Set<String> gatedTpms();
 
-    /// Returns a file of UEFI variables; empty if it is missing, if the domain is running without it, or if it has
-    /// not changed since [#switchNvram] replaced it.
+    /// Returns a file of UEFI variables; empty if it is missing, if the domain is running without it, or if
+    /// [#switchNvram] has replaced it.
     byte[] readNvram(String uuid, String path) throws IOException;
 
     /// Copies a file of UEFI variables into a volume, which the domain's instance uses from then on. It does nothing
-    /// unless an instance uses that file. libvirt's XML still names the file, until [#migrate] or [Verb#START] puts
+    /// unless an instance uses that file. libvirt's XML still names the file, until [#migrate] or a start puts
     /// the instance into a new QEMU process with the `<nvram>` of the next start.
     ///
     /// @param socket the NBD socket of the cluster

@@ -73,7 +73,24 @@ record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes)
             notes.addFirst(state.disks().isEmpty() && guest.phase() == Guest.Phase.OFF ? reason.asNotice() : reason);
         }
         addLocalNotes(view, guest, state, notes);
+        view.catalog()
+                .presentNames(it -> Feature.AWAITED_CHANGES.isOn(view, it))
+                .forEach(it -> notes.addAll(keptDefinitions(view, guest, it)));
         return new Obstacles(hosts, misplaced, notes);
+    }
+
+    private static List<Note> keptDefinitions(ClusterView view, Guest guest, String host) {
+        return Readiness.of(view, host).stream()
+                .flatMap(it -> it.kept().stream())
+                .filter(file -> file.contains(guest.definition().uuid()))
+                .map(file -> Advice.to(Action.REVIEW_DEFINITION)
+                        .onGuest(guest.name())
+                        .onHost(host)
+                        .onItem(file)
+                        .note(
+                                "it left %s before a change of its definition was replicated. That definition is kept there in %s; repeat the change with `lockstep guest edit` on %s if you need it, and delete the file"
+                                        .formatted(host, file, guest.host())))
+                .toList();
     }
 
     private static Advice prepare(Guest guest) {
@@ -83,7 +100,7 @@ record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes)
     private static Note remedies(Guest guest) {
         Advice set = Advice.to(Action.SET_GUEST_HOSTS).onGuest(guest.name());
         return Note.of(
-                "each needs libvirt and all that the domain uses. Provide that, change the domain with `virsh edit` on %s, or accept a single host with %s"
+                "each needs libvirt and all that the domain uses. Provide that, change the domain with `lockstep guest edit` on %s, or accept a single host with %s"
                         .formatted(guest.host(), set.command()),
                 prepare(guest),
                 Advice.to(Action.EDIT_DOMAIN).onGuest(guest.name()).onHost(guest.host()),

@@ -14,14 +14,20 @@ import java.util.Optional;
 /// @param rejections for each guest whose [dry run][Libvirt#dryRun] fails, libvirt's error. Hosts of release 8b517ea5
 ///     do not update it
 /// @param errors for each of its own guests whose definition or firmware state it cannot store, the cause
+/// @param kept its [Libvirt#keptDefinitions]. Hosts of release 8b517ea5 do not update it
 record Readiness(
-        boolean libvirt, Map<String, List<String>> lacks, Map<String, String> rejections, Map<String, String> errors) {
+        boolean libvirt,
+        Map<String, List<String>> lacks,
+        Map<String, String> rejections,
+        Map<String, String> errors,
+        List<String> kept) {
     static final String PREFIX = "guest-hosts/";
 
     Readiness {
         lacks = Sorted.copyOf(lacks);
         rejections = Sorted.copyOf(Objects.requireNonNullElse(rejections, Map.of()));
         errors = Sorted.copyOf(errors);
+        kept = List.copyOf(Objects.requireNonNullElse(kept, List.of()));
     }
 
     /// Returns a host's last report; empty if it has made none.

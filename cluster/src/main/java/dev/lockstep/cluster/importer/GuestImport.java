@@ -89,6 +89,27 @@ public final class GuestImport {
         }
     }
 
+    /// Lets the operator edit the definition of a guest of this host, and imports the result. Needs root.
+    public static Added edit(ClusterClient client, String name, long timeoutSeconds, Consumer<String> progress)
+            throws IOException, InterruptedException {
+        try {
+            var _ = client.call(GuestCalls.DESCRIBE, new GuestCalls.Describe(name));
+            Importable domain = client.call(GuestCalls.IMPORT_CHECK, new ImportCheck(name, null, false));
+            new Virsh(domain.uuid(), Path.of(domain.socket())).edit();
+        } catch (IOException e) {
+            throw new IOException(
+                    "the definition of %s is unchanged: %s".formatted(Names.quote(name), e.getMessage()), e);
+        }
+        try {
+            return run(client, new Add(name, null, null, false, timeoutSeconds), 0, false, progress);
+        } catch (IOException e) {
+            throw new IOException(
+                    "%s. This host's libvirt has the change, but it may not be replicated; remove the cause, and run `lockstep guest edit` again"
+                            .formatted(e.getMessage()),
+                    e);
+        }
+    }
+
     private Added runLocked(Add request, boolean vhostUser) throws IOException, InterruptedException {
         removeUnused();
         try {

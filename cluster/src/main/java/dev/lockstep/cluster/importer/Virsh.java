@@ -30,6 +30,17 @@ record Virsh(String uuid, Path socket) {
         return DomainXml.parse(run("dumpxml", "--inactive", "--security-info", "--migratable"), socket);
     }
 
+    /// Runs `virsh edit` on this process's terminal.
+    void edit() throws IOException, InterruptedException {
+        if (new ProcessBuilder("virsh", "-q", "-c", "qemu:///system", "edit", uuid)
+                        .inheritIO()
+                        .start()
+                        .waitFor()
+                != 0) {
+            throw new IOException("`virsh edit` failed; correct the error that it has printed, and try again");
+        }
+    }
+
     /// Returns the number that follows a label in a command's output; 0 if there is none.
     static long number(String output, String label) {
         Matcher found = Pattern.compile("\\b" + label + "[=:] *([0-9]{1,18})").matcher(output);

@@ -41,11 +41,13 @@ class ObstaclesTest {
 
     @Test
     void a_host_without_libvirt_needs_attention_only_if_no_other_remains() {
-        records.put("guest-hosts/b", new Readiness(false, Map.of(), Map.of(), Map.of()));
+        records.put("guest-hosts/b", new Readiness(false, Map.of(), Map.of(), Map.of(), List.of()));
         assertEquals(new Obstacles(Map.of("b", "b has no working libvirt"), false, List.of()), obstacles(HOSTS));
         assertEquals("", obstacles(HOSTS).against(null, HOSTS));
 
-        records.put("guest-hosts/c", new Readiness(true, Map.of("vm", List.of("the network lan")), Map.of(), Map.of()));
+        records.put(
+                "guest-hosts/c",
+                new Readiness(true, Map.of("vm", List.of("the network lan")), Map.of(), Map.of(), List.of()));
         String lack = "c cannot start it, because it lacks the network lan";
         assertEquals(
                 Advice.to(Action.PREPARE_HOST).onGuest("vm").onHost("c").note(lack),

@@ -170,6 +170,9 @@ final class AdviceFollower {
                 moves.guests().undefineNamesake(host, guest);
                 moves.media().ejectMissing(guest);
             }
+            case REVIEW_DEFINITION -> {
+                var _ = host.libvirt().deleteKeptDefinition(String.valueOf(advice.item()));
+            }
             case DISCARD_LOCAL -> moves.guests().start(guest, true);
             default -> operator.log("cannot follow %s", advice);
         }

@@ -77,6 +77,12 @@ final class FakeDaemon {
     /// Boots a domain, or resumes its saved memory.
     FakeInstance start(String uuid) throws IOException, InterruptedException {
         FakeDomain domain = domain(uuid);
+        require(
+                domain.follower == null
+                        || !domain.follower.isOpen()
+                        || domain.storedRevision.isEmpty()
+                        || domain.storedRevision.equals(domain.revision()),
+                "its changed definition is not replicated yet");
         FakeInstance saved = domain.saved;
         DomainText text = saved != null
                 ? saved.definition().withNvramOf(known(uuid))
@@ -164,6 +170,7 @@ final class FakeDaemon {
             domain.tpm = new byte[0];
         }
         domain.next = null;
+        domain.storedRevision = "";
         domain.hasSnapshots = false;
         domain.ended = Instance.OFF;
     }

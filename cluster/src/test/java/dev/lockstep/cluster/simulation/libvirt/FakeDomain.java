@@ -24,6 +24,11 @@ final class FakeDomain {
     Instance ended = Instance.OFF;
 
     boolean hasSnapshots;
+    String storedRevision = "";
+
+    /// The last connection that has followed it.
+    @Nullable
+    FakeChanges follower;
 
     /// Whether a migration is copying its memory.
     boolean migrating;
@@ -39,6 +44,10 @@ final class FakeDomain {
     int tpmReplies;
     int definitionChanges;
     int firmwareChanges;
+
+    String revision() {
+        return next == null ? "" : Integer.toHexString(next.xml().hashCode());
+    }
 
     Instance state() {
         return instance != null ? instance.state() : pending != null ? Instance.PAUSED : ended;

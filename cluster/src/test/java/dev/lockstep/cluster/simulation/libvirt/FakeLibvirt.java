@@ -16,10 +16,12 @@ import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
@@ -35,6 +37,7 @@ public final class FakeLibvirt implements Libvirt {
     private static final Duration MIGRATION_TIMEOUT = Duration.ofHours(1);
 
     final FakeDaemon daemon;
+    private final Map<String, String> kept = new TreeMap<>();
     private FakeMigration.@Nullable Receiver receiver;
     private boolean available = true;
     private boolean failsNvramSwitch;
@@ -165,15 +168,32 @@ public final class FakeLibvirt implements Libvirt {
         return request(() -> {
             FakeDomain domain = daemon.domain(uuid);
             if (domain.next == null) {
-                return new Inspection(domain.saved != null, "", "", false);
+                return new Inspection(domain.saved != null, "", "", false, "", domain.storedRevision);
             }
             DomainText live = domain.live();
             return new Inspection(
                     domain.saved != null,
                     domain.next.xml(),
                     live == null ? domain.next.xml() : live.xml().replaceFirst("<domain ", "<domain id='1' "),
-                    domain.hasSnapshots);
+                    domain.hasSnapshots,
+                    domain.revision(),
+                    domain.storedRevision);
         });
+    }
+
+    @Override
+    public void markStored(String uuid, String revision) throws IOException {
+        command(() -> daemon.domain(uuid).storedRevision = revision);
+    }
+
+    @Override
+    public List<String> keptDefinitions() {
+        return List.copyOf(kept.keySet());
+    }
+
+    /// Deletes one of the [#keptDefinitions], and returns its XML; empty if there is no such file.
+    public Optional<String> deleteKeptDefinition(String path) {
+        return Optional.ofNullable(kept.remove(path));
     }
 
     @Override
@@ -207,6 +227,10 @@ public final class FakeLibvirt implements Libvirt {
                 }
                 case UNGATE -> daemon.setGate(uuid, null);
                 case FORGET -> daemon.forget(daemon.known(uuid).uuid());
+                case KEEP_DEFINITION ->
+                    kept.put(
+                            "/%s.%s.xml".formatted(uuid, daemon.domain(uuid).revision()),
+                            daemon.known(uuid).xml());
                 case DISCARD -> daemon.discard(uuid);
             }
             daemon.definitionChanged(uuid);
@@ -284,7 +308,8 @@ public final class FakeLibvirt implements Libvirt {
 
     @Override
     public Changes follow(String uuid, String name) throws IOException {
-        return firmwareRequest(() -> new FakeChanges(daemon, daemon.domain(uuid), this::answers));
+        return firmwareRequest(
+                () -> daemon.domain(uuid).follower = new FakeChanges(daemon, daemon.domain(uuid), this::answers));
     }
 
     @Override

@@ -187,6 +187,49 @@ class GuestStateTest {
     }
 
     @Test
+    void a_changed_definition_does_not_start_before_it_is_stored() throws IOException {
+        GuestSite.run(site -> {
+            site.stop(VM);
+            site.alpha.libvirt().edit(VM, xml -> xml.replace("<acpi/>", "<acpi/><apic/>"));
+            assertRejected("not replicated yet", () -> site.alpha.libvirt().start(VM));
+            site.awaitHealthy();
+            assertTrue(site.alpha.libvirt().start(VM).definition().xml().contains("<apic/>"));
+        });
+    }
+
+    @Test
+    void a_change_that_only_a_lost_host_has_is_kept_and_reported_until_its_file_is_deleted() throws IOException {
+        GuestSite.run(site -> {
+            FakeLibvirt lost = site.alpha.libvirt();
+            lost.edit(VM, xml -> xml.replace("<acpi/>", "<acpi/><apic/>"));
+            site.alpha.powerOff();
+            CountingGuest _ = site.awaitBoot(VM, 2);
+            site.alpha.start();
+            site.awaitNote(VM, "it left alpha before a change of its definition was replicated");
+            assertHolds(
+                    Duration.ofSeconds(30),
+                    () -> site.ask(ClusterClient::status).needsAttention());
+
+            assertTrue(lost.deleteKeptDefinition(lost.keptDefinitions().getFirst())
+                    .orElseThrow()
+                    .contains("<apic/>"));
+            site.awaitHealthy();
+        });
+    }
+
+    @Test
+    void a_definition_that_is_only_outdated_is_not_kept() throws IOException {
+        GuestSite.run(site -> {
+            site.alpha.powerOff();
+            CountingGuest _ = site.awaitBoot(VM, 2);
+            site.hostOf(VM).libvirt().edit(VM, xml -> xml.replace("<acpi/>", "<acpi/><apic/>"));
+            site.alpha.start();
+            await(() -> site.alpha.libvirt().definition(VM).isEmpty());
+            assertEquals(List.of(), site.alpha.libvirt().keptDefinitions());
+        });
+    }
+
+    @Test
     void a_firmware_volume_is_not_resized_limited_or_used_as_a_disk() throws IOException {
         GuestSite.run(site -> {
             String original = site.alpha.libvirt().definition(VM).orElseThrow();

@@ -89,7 +89,7 @@ public abstract class LibvirtContract {
             libvirt.run(Verb.DISCARD, uuid);
 
             assertEquals(Instance.OFF, libvirt.state(uuid));
-            assertEquals(new Inspection(false, "", "", false), libvirt.inspect(uuid));
+            assertEquals(new Inspection(false, "", "", false, "", ""), libvirt.inspect(uuid));
             assertEquals(0, libvirt.readTpm(uuid, "2.0").length);
             assertEquals(0, libvirt.readNvram(uuid, Domains.nvramFile(NAME)).length);
             assertFails("failed to get domain 'contract'", () -> libvirt.describe(NAME));
@@ -246,6 +246,25 @@ public abstract class LibvirtContract {
             assertEquals(Instance.IO_ERROR, libvirt.state(uuid));
             libvirt.run(Verb.RESUME, uuid);
             assertEquals(Instance.RUNNING, libvirt.state(uuid));
+        });
+    }
+
+    @Test
+    protected void a_followed_domain_starts_only_with_its_stored_definition() throws Exception {
+        withDomain((machines, libvirt, uuid) -> {
+            String stored = libvirt.inspect(uuid).revision();
+            libvirt.markStored(uuid, stored);
+            libvirt.define(uuid, xml(machines).replace("delay='1'", "delay='2'"));
+            Inspection changed = libvirt.inspect(uuid);
+            assertEquals(stored, changed.storedRevision());
+            libvirt.run(Verb.START, uuid);
+            libvirt.run(Verb.DESTROY, uuid);
+            try (Changes changes = libvirt.follow(uuid, NAME)) {
+                Set<Report> _ = check(changes);
+                assertFails("not replicated yet", () -> libvirt.run(Verb.START, uuid));
+                libvirt.markStored(uuid, changed.revision());
+                libvirt.run(Verb.START, uuid);
+            }
         });
     }
 
