@@ -22,7 +22,7 @@ import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The primary role and a replica move to the host that writes.
+/// The primary role and a replica move to the host that uses the volume.
 @NeedsPeers
 class ClusterLocalityIT {
     private static final List<String> HOSTS = List.of("a", "b", "c");
@@ -31,7 +31,7 @@ class ClusterLocalityIT {
     Path directory;
 
     @Test
-    void the_role_follows_a_writer_and_a_replica_follows_a_guest() throws Exception {
+    void the_role_follows_a_writer_or_a_reader_and_a_replica_follows_a_guest() throws Exception {
         try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
             VolumeStatus plain = cluster.on("a").create("plain", SIZE, 3);
             String writer = HOSTS.stream()
@@ -43,11 +43,18 @@ class ClusterLocalityIT {
                     .filter(it -> !members(fenced).contains(it))
                     .findFirst()
                     .orElseThrow();
+            String origin = Objects.requireNonNull(
+                    cluster.on("a").create("read", SIZE, 3).primary());
+            String reader = origin.equals("a") ? "b" : "a";
+            try (RemoteDevice disk = cluster.open(origin, "read")) {
+                write(disk, 3);
+            }
             ClusterView _ = cluster.service("a")
                     .store()
                     .update(view -> new CatalogEdit()
                             .put(new ClusterSettings(view.catalog().clusterId(), 1, 2)));
             try (RemoteDevice busy = cluster.open(writer, "plain");
+                    RemoteDevice reading = cluster.open(reader, "read");
                     RemoteDevice idle = cluster.open(guest, "fenced")) {
                 write(idle, 7);
                 cluster.service(Objects.requireNonNull(fenced.primary()))
@@ -57,8 +64,16 @@ class ClusterLocalityIT {
                         .setWriters(Set.of(guest));
                 await().atMost(Duration.ofSeconds(90)).until(() -> {
                     write(busy, 1);
-                    return writer.equals(cluster.on("a").volume("plain").primary());
+                    for (int count = 0; count < 100; count++) {
+                        assertWritten(reading, 3);
+                    }
+                    return writer.equals(cluster.on("a").volume("plain").primary())
+                            && reader.equals(cluster.on("a").volume("read").primary());
                 });
+                try (RemoteDevice disk = cluster.open(origin, "read")) {
+                    write(disk, 4);
+                }
+                assertWritten(reading, 3, 4);
                 write(busy, 2);
                 assertWritten(busy, 1, 2);
 

@@ -60,7 +60,7 @@ public final class ReplicaRules {
     /// Returns the next step for a host's running replica. There is none unless the view is current.
     ///
     /// @param lost the hosts that have been offline, isolated or without a pool for `replace-after`
-    /// @param writer the host that the primary role should follow, as a [WriterWatch] has found it
+    /// @param writer the host that the primary role should follow: one that keeps writing, or else a lone reader
     public static Optional<Step> next(
             ClusterView view,
             Set<String> lost,

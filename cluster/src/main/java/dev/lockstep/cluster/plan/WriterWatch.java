@@ -7,6 +7,7 @@ import java.util.Optional;
 ///
 /// A host qualifies after it has been seen writing in five different seconds. Each attempt to hand the role over
 /// doubles that number, so writers that take turns, or a successor that keeps failing, cause ever fewer switchovers.
+/// A second instance times forwarded reads in the same way.
 /// All times are readings of `Time.nanos`. Thread-safe.
 ///
 /// @hidden

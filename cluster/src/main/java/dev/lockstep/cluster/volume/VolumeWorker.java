@@ -56,6 +56,7 @@ public final class VolumeWorker {
     private final ReplicaDeletion deletion;
     private final MemberChanges changes;
     private final WriterFollowing following;
+    private final ReaderFollowing readers;
     private final VhostExport vhost;
     private final Loop loop;
 
@@ -84,6 +85,7 @@ public final class VolumeWorker {
         deletion = new ReplicaDeletion(host, replica);
         changes = new MemberChanges(host, scrubber);
         following = new WriterFollowing(name, host);
+        readers = new ReaderFollowing(name, host);
         vhost = new VhostExport(name, host.nodes(), host.config().export());
         loop = new Loop(name, this::run);
     }
@@ -97,11 +99,12 @@ public final class VolumeWorker {
         loop.wake();
     }
 
-    /// Looks at the volume's writer and its damaged blocks, and wakes the worker if they cause work. It does not block.
+    /// Looks at the volume's clients and damaged blocks, and wakes the worker if they cause work. It does not block.
     void sample(ClusterView view) {
         VolumeRecord volume = served;
         boolean follows = volume != null && following.sample(view, volume);
-        if (replica.integrity().hasChanged() || follows) {
+        boolean surveys = volume != null && readers.sample(view, volume);
+        if (replica.integrity().hasChanged() || follows || surveys) {
             wake();
         }
     }
@@ -247,10 +250,14 @@ public final class VolumeWorker {
             changes.recordDifference(view, volume);
         }
         // A switchover would interrupt a resync.
-        Optional<String> writer = report.filter(it -> it.resyncs().isEmpty()).flatMap(_ -> following.writer());
+        boolean mayFollow = facts.primary() && report.get().resyncs().isEmpty();
+        Optional<String> user = following.writer().or(readers::takeReader).filter(_ -> mayFollow);
         MemberChanges.Round round = changes.begin(view, volume, facts);
-        Optional<Step> step = ReplicaRules.next(view, lost.get(), host.name(), volume, facts, writer, round);
+        Optional<Step> step = ReplicaRules.next(view, lost.get(), host.name(), volume, facts, user, round);
         if (step.isEmpty()) {
+            if (mayFollow && readers.survey(view, volume)) {
+                return STEP_INTERVAL;
+            }
             return round.compare().orElse(isSettled(view, volume, facts) ? SETTLED_INTERVAL : INTERVAL);
         }
         execute(view, step.get(), node);

@@ -176,6 +176,11 @@ public final class HostVolume implements ServedVolume {
     }
 
     @Override
+    public long pollForwardedReads() {
+        return primary().map(PrimaryVolume::pollForwardedReads).orElse(0L);
+    }
+
+    @Override
     public boolean isPrimary() {
         return primary().isPresent();
     }

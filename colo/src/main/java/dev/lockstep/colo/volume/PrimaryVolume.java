@@ -27,6 +27,7 @@ import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -70,6 +71,8 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
     /// Whether another host has written since the last [#pollForwardedWrites].
     private final AtomicBoolean forwardedWrites = new AtomicBoolean();
+
+    private final AtomicLong forwardedReads = new AtomicLong();
 
     private volatile boolean closed;
 
@@ -140,6 +143,11 @@ public final class PrimaryVolume implements Route, AutoCloseable {
     /// Returns whether another host has written since the last call.
     public boolean pollForwardedWrites() {
         return forwardedWrites.getAndSet(false);
+    }
+
+    /// Returns the number of reads by other hosts since the last call.
+    long pollForwardedReads() {
+        return forwardedReads.getAndSet(0);
     }
 
     private boolean mayWrite(String host) {
@@ -407,6 +415,21 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             super(disk);
             this.generation = generation;
             this.writable = writable;
+        }
+
+        @Override
+        public void read(long offset, ByteBuffer target) throws BlockException {
+            child.read(offset, target);
+            forwardedReads.incrementAndGet();
+        }
+
+        @Override
+        public boolean readNow(long offset, ByteBuffer target) throws BlockException {
+            boolean isRead = child.readNow(offset, target);
+            if (isRead) {
+                forwardedReads.incrementAndGet();
+            }
+            return isRead;
         }
 
         @Override

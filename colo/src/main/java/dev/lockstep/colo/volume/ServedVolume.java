@@ -43,6 +43,9 @@ public interface ServedVolume {
     /// Returns whether this host is the primary, and another host has written since the last call.
     boolean pollForwardedWrites();
 
+    /// Returns the number of reads that this host has served as the primary for other hosts since the last call.
+    long pollForwardedReads();
+
     /// Whether this host serves as the primary.
     boolean isPrimary();
 }

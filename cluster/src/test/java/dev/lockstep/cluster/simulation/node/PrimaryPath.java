@@ -69,6 +69,8 @@ final class PrimaryPath {
         Optional<Nonce> writerGroup = Optional.empty();
         boolean forwardedWrites;
 
+        long forwardedReads;
+
         Route(SimulatedReplica replica, PrimaryPath path) {
             this.replica = replica;
             this.path = path;

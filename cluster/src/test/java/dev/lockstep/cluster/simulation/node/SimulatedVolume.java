@@ -387,6 +387,13 @@ final class SimulatedVolume implements ServedVolume, Exports {
     }
 
     @Override
+    public long pollForwardedReads() {
+        long reads = localRoute().map(it -> it.forwardedReads).orElse(0L);
+        localRoute().ifPresent(it -> it.forwardedReads = 0);
+        return reads;
+    }
+
+    @Override
     public boolean isPrimary() {
         return localRoute().isPresent();
     }

@@ -77,8 +77,10 @@ final class VolumeConnection implements BlockDevice {
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         int length = target.remaining();
-        target.put(this.<byte[]>execute(
-                PrimaryPath::admitsRead, route -> Optional.of(route.replica.disk.read(offset, length))));
+        target.put(this.<byte[]>execute(PrimaryPath::admitsRead, route -> {
+            route.forwardedReads += route.replica.host.equals(volume.host) ? 0 : 1;
+            return Optional.of(route.replica.disk.read(offset, length));
+        }));
         volume.statistics.done(RequestStatistics.Operation.READ, 1, length, 0);
     }
 
