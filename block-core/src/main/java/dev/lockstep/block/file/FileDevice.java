@@ -194,10 +194,12 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             got = Posix.preadNow(file.fd(), address, count, offset);
         } else if (file.noWait()) {
             got = Posix.preadNoWaitNow(file.fd(), address, count, offset);
+            if (got != count) {
+                PageCache.recordMiss();
+            }
         } else {
             return false;
         }
-        // A short read means that the rest is not cached or the file ends. Both are rare.
         if (got != count || syncs.mayBeLost(offset, count)) {
             return false;
         }

@@ -19,7 +19,26 @@ public final class PageCache {
 
     private static final ScopedValue<Boolean> BYPASSED = ScopedValue.newInstance();
 
+    private static final ThreadLocal<Boolean> MISSED = ThreadLocal.withInitial(() -> false);
+
     private PageCache() {}
+
+    /// Records that a read with `RWF_NOWAIT` has missed the cache, and has thereby started to load its pages.
+    public static void recordMiss() {
+        if (!Thread.currentThread().isVirtual()) {
+            MISSED.set(true);
+        }
+    }
+
+    /// Returns whether a read on this platform thread has missed the cache since the last call. If so, a declined
+    /// `readNow` may succeed as soon as the drive has responded.
+    public static boolean pollMiss() {
+        boolean missed = MISSED.get();
+        if (missed) {
+            MISSED.set(false);
+        }
+        return missed;
+    }
 
     /// Code that reads a device.
     @FunctionalInterface

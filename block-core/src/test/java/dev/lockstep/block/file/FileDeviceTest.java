@@ -113,7 +113,9 @@ class FileDeviceTest {
             // The kernel may not evict every page on the first attempt.
             await().untilAsserted(() -> {
                 Host.run("dd", "if=" + path, "iflag=nocache", "count=0");
+                boolean _ = PageCache.pollMiss();
                 assertFalse(device.readNow(65536, target.clear()), "evicted");
+                assertTrue(PageCache.pollMiss());
             });
             assertEquals(0, target.position());
             assertArrayEquals(Arrays.copyOfRange(bytes(MIB), 65536, 65536 + 4096), read(device, 65536, 4096));

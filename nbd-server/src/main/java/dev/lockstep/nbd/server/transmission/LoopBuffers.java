@@ -68,6 +68,9 @@ public final class LoopBuffers {
     /// The number of pieces completed inline since the loop last read this counter.
     private int requests;
 
+    /// Whether the loop trades CPU time for latency, as one with [LoopPacing] does.
+    boolean polls;
+
     private LoopBuffers() {}
 
     /// Returns the buffers of the calling thread's event loop.

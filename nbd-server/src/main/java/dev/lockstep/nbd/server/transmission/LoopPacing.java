@@ -74,7 +74,9 @@ public final class LoopPacing implements SelectStrategy {
 
     @Override
     public int calculateStrategy(IntSupplier poll, boolean hasTasks) throws Exception {
-        int requests = LoopBuffers.current().takeRequests();
+        LoopBuffers buffers = LoopBuffers.current();
+        buffers.polls = true;
+        int requests = buffers.takeRequests();
         if (requests > 0 && !hasTasks) {
             nap(nanosAfter(requests));
         }

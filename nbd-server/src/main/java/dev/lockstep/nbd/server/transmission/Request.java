@@ -168,12 +168,8 @@ final class Request implements Runnable {
             } else {
                 execute(verdict);
             }
-        } catch (BlockException e) {
-            fail(errno(e.kind()), e.getMessage());
-        } catch (RuntimeException | Error e) {
-            LOG.error("command {} at {}, {} bytes, on {}", type, offset, length, describe(), e);
-            at = Replies.NOWHERE;
-            fail(NbdProtocol.EIO, "internal error: " + e);
+        } catch (BlockException | RuntimeException | Error e) {
+            fail(e);
         }
     }
 
@@ -260,10 +256,27 @@ final class Request implements Runnable {
         }
     }
 
-    /// Reads the data and prepends its header. Zero ranges are sent as holes if the client supports that.
+    /// Executes a read and records its outcome, or returns false if that would block.
+    boolean readNow() {
+        try {
+            if (!gate.readNow(offset, payload().nioBuffer(READ_AT, (int) length))) {
+                return false;
+            }
+            encodeRead(payload());
+        } catch (BlockException | RuntimeException | Error e) {
+            fail(e);
+        }
+        return true;
+    }
+
     private void read(ByteBuf reply) throws BlockException {
+        gate.read(offset, reply.nioBuffer(READ_AT, (int) length));
+        encodeRead(reply);
+    }
+
+    /// Prepends the header to the data of a read. Zero ranges are sent as holes if the client supports that.
+    private void encodeRead(ByteBuf reply) throws BlockException {
         int bytes = (int) length;
-        gate.read(offset, reply.nioBuffer(READ_AT, bytes));
         int start = READ_AT - replies.readHeaderBytes;
         reply.setIndex(start, start);
         if (replies.chunked && (flags & CMD_FLAG_DF) == 0) {
@@ -345,6 +358,16 @@ final class Request implements Runnable {
             result.add(WriteFlag.FAST);
         }
         return result;
+    }
+
+    private void fail(Throwable cause) {
+        if (cause instanceof BlockException e) {
+            fail(errno(e.kind()), e.getMessage());
+            return;
+        }
+        LOG.error("command {} at {}, {} bytes, on {}", type, offset, length, describe(), cause);
+        at = Replies.NOWHERE;
+        fail(NbdProtocol.EIO, "internal error: " + cause);
     }
 
     private void fail(int errno, String reason) {

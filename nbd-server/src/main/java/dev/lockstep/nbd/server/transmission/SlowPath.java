@@ -17,6 +17,7 @@ final class SlowPath {
     private final Allowance allowance;
     private final RequestRules rules;
     private final Closing closing;
+    private final LoadingReads loading;
     private final CompletedRequests finished = new CompletedRequests();
     private final Runnable drain = this::drain;
 
@@ -33,6 +34,7 @@ final class SlowPath {
             RequestRules rules,
             Closing closing) {
         this.channel = channel;
+        this.loading = new LoadingReads(channel.eventLoop(), this::completed);
         this.handler = handler;
         this.outbox = outbox;
         this.allowance = allowance;
@@ -58,7 +60,7 @@ final class SlowPath {
         closing.requestStarted();
         if (flushes != null && request.type == NbdProtocol.CMD_FLUSH && request.verdict == null) {
             flushes.submit(request);
-        } else {
+        } else if (!loading.offer(request)) {
             Thread.startVirtualThread(request);
         }
     }
