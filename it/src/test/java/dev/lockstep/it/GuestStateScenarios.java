@@ -86,6 +86,10 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         Files.writeString(dead.file("root/data.xml"), GUIDE.get("<disk"));
         dead.run("virsh desc vm1 --config --title draft; EDITOR='sed -i s/draft/edited/' "
                 + GUIDE.get("lockstep guest edit"));
+        assertContains(
+                dead.attempt("EDITOR='sed -i s/vcpu/xx/' lockstep guest edit vm1")
+                        .errors(),
+                "is unchanged");
         dead.run("""
             mkdir -p files; echo attached >files/word; mkfs.ext4 -q -d files data.raw 4M
             lockstep volume create data --from data.raw

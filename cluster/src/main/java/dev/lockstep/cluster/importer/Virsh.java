@@ -32,13 +32,30 @@ record Virsh(String uuid, Path socket) {
 
     /// Runs `virsh edit` on this process's terminal.
     void edit() throws IOException, InterruptedException {
-        if (new ProcessBuilder("virsh", "-q", "-c", "qemu:///system", "edit", uuid)
-                        .inheritIO()
-                        .start()
-                        .waitFor()
-                != 0) {
-            throw new IOException("`virsh edit` failed; correct the error that it has printed, and try again");
+        ProcessBuilder builder = new ProcessBuilder("virsh", "-q", "-c", "qemu:///system", "edit", uuid).inheritIO();
+        // Without a terminal, virsh exits with 0 although libvirt has rejected the XML.
+        if (new ProcessBuilder("test", "-t", "0").inheritIO().start().waitFor() != 0) {
+            untranslated(builder).redirectError(ProcessBuilder.Redirect.PIPE);
         }
+        Process process = builder.start();
+        String errors = new String(process.getErrorStream().readAllBytes(), UTF_8);
+        if (process.waitFor() != 0 || errors.lines().anyMatch(it -> it.startsWith("error: "))) {
+            throw new IOException(
+                    errors.isBlank()
+                            ? "`virsh edit` failed; correct the error that it has printed, and try again"
+                            : "`virsh edit` failed (%s); run the command on a terminal for details"
+                                    .formatted(cause(errors)));
+        }
+    }
+
+    private static ProcessBuilder untranslated(ProcessBuilder builder) {
+        builder.environment().put("LC_ALL", "C.UTF-8");
+        builder.environment().remove("LANGUAGE");
+        return builder;
+    }
+
+    private static String cause(String errors) {
+        return errors.strip().replaceAll("(?m)^error: ", "").replace("\n", "; ");
     }
 
     /// Returns the number that follows a label in a command's output; 0 if there is none.
@@ -66,10 +83,7 @@ record Virsh(String uuid, Path socket) {
         List<String> words = new ArrayList<>(
                 List.of("timeout", TIMEOUT_SECONDS, "virsh", "-q", "-c", "qemu:///system", command, subject));
         words.addAll(List.of(arguments));
-        ProcessBuilder builder = new ProcessBuilder(words);
-        builder.environment().put("LC_ALL", "C.UTF-8");
-        builder.environment().remove("LANGUAGE");
-        Process process = builder.start();
+        Process process = untranslated(new ProcessBuilder(words)).start();
         try (OutputStream stdin = process.getOutputStream()) {
             stdin.write(input.getBytes(UTF_8));
         }
@@ -77,9 +91,8 @@ record Virsh(String uuid, Path socket) {
         String errors = new String(process.getErrorStream().readAllBytes(), UTF_8);
         int status = process.waitFor();
         if (status != 0) {
-            String cause = errors.strip().replaceAll("(?m)^error: ", "").replace("\n", "; ");
             throw new IOException(
-                    "`virsh %s` failed: %s".formatted(command, status == TIMED_OUT ? "timed out" : cause));
+                    "`virsh %s` failed: %s".formatted(command, status == TIMED_OUT ? "timed out" : cause(errors)));
         }
         return output;
     }
