@@ -268,6 +268,34 @@ class MemberSimulationTest {
     }
 
     @Test
+    void a_crash_of_all_members_costs_one_change_of_the_record() {
+        forEachHistory(FAULT_HISTORIES, world -> {
+            world.found(3, 0);
+            world.awaitWrite(1, 0, MemberInvariants.SERVES);
+            long version = world.arbiter.stored().orElseThrow().version();
+            world.members().forEach(member -> world.crash(member, false));
+            world.runUntil(world::isInSync, 30_000, MemberInvariants.SERVES);
+            assertEquals(version + 1, world.arbiter.stored().orElseThrow().version());
+        });
+    }
+
+    @Test
+    void restarted_members_wait_for_their_last_primary_when_it_has_claimed_the_role_again() {
+        forEachHistory(1, world -> {
+            world.found(3, 0);
+            MemberFault.KILL.inject(world, world.host("A"));
+            List<MemberHost> others = List.of(world.host("B"), world.host("C"));
+            others.forEach(member -> world.crash(member, false));
+            world.runUntil(() -> others.stream().allMatch(Host::isUp), 30_000, "the members restart");
+            world.runFor(4_000);
+            Optional<Membership> claimed = world.arbiter.stored().map(it -> it.next("A", it.inSync()));
+            world.arbiter.restore(claimed);
+            world.runFor(5_000);
+            assertEquals(claimed, world.arbiter.stored());
+        });
+    }
+
+    @Test
     void a_resize_keeps_the_primary_and_the_in_sync_set() {
         forEachHistory(FAULT_HISTORIES, world -> {
             begin(world, world.any(List.of(2, 3, 5)), 0);

@@ -198,10 +198,26 @@ final class MemberSession {
     /// Handles the end of a copy. The flush fails if the member has missed a write before it became required.
     static void copied(MemberTransition t, MemberPeer member) {
         if (member.stage == Stage.COPYING) {
+            if (t.node.awaitsComparison() && t.node.members.values().stream().noneMatch(it -> it.required)) {
+                awaitOtherComparisons(t);
+            }
             member.required = true;
             member.await(
                     Stage.FLUSHING,
                     t.start(ticket -> new Action.FlushMembers(ticket, Set.of(member.session.orElseThrow()))));
+        }
+    }
+
+    /// After a crash of all members, their comparisons end at about the same time. A short wait keeps the slower ones
+    /// promotable, and saves two changes of the membership record for each.
+    private static void awaitOtherComparisons(MemberTransition t) {
+        long until = t.nanos + t.settings.heartbeatTimeoutNanos();
+        for (MemberPeer other : t.node.members.values()) {
+            if (other.stage != Stage.ABSENT
+                    && until - other.droppableNanos > 0
+                    && other.admission().filter(Message.Admission::restarted).isPresent()) {
+                other.droppableNanos = until;
+            }
         }
     }
 

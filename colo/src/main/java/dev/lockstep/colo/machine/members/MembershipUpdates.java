@@ -104,9 +104,9 @@ final class MembershipUpdates {
         if (!t.peer.connected
                 && own.isEmpty()
                 && t.node.membership
-                        .filter(it -> it.primary().equals(seen.primary()))
+                        .filter(it -> t.node.hasServed && it.primary().equals(seen.primary()))
                         .isEmpty()) {
-            // The new primary gets the time to join this node.
+            // The new primary gets the time to join this node. After a restart of all members it may be the last one.
             t.peer.heardNanos = t.nanos;
         }
         if (t.node.role == Role.PRIMARY
