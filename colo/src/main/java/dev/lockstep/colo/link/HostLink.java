@@ -92,6 +92,16 @@ public final class HostLink {
     /// The shortest interval between two exchanges. A lost host is tried once in a tick.
     private static final long INTERVAL_MIN_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
 
+    /// Both hosts examine every poll in each exchange, so the shortest interval grows by this time for each.
+    private static final long POLL_NANOS = TimeUnit.MICROSECONDS.toNanos(150);
+
+    /// If this many volumes wait for a host or for its replicas, they connect only after a poll has found the replica.
+    /// Their attempts would otherwise displace the link from the host's monitor.
+    static final int CROWD_MIN = 32;
+
+    /// How many polls other than heartbeats one exchange adds, so that a host that has just started replies in time.
+    private static final int QUERIES_ADDED_MAX = 250;
+
     private static final Duration CONNECT_TURN = Duration.ofMillis(500);
 
     /// Keeps a command below the size limit of a monitor.
@@ -107,6 +117,9 @@ public final class HostLink {
     private final Set<Poll> polls = ConcurrentHashMap.newKeySet();
     private final Thread thread;
     private final ConnectQueue connecting = new ConnectQueue(CONNECT_TURN);
+
+    /// The volumes whose polls show that the host runs no replica. Only the link's thread changes it.
+    private final Set<VolumeSelector> absent = ConcurrentHashMap.newKeySet();
 
     /// Whether the next exchange is due at once.
     private final AtomicBoolean hurried = new AtomicBoolean();
@@ -128,8 +141,9 @@ public final class HostLink {
     /// Whether the last exchange has succeeded, and the host accepts `commands`.
     private volatile boolean sharesCommands;
 
+    private volatile boolean answered;
+
     // Used only by the link's thread.
-    private boolean answered;
 
     private @Nullable QmpClient client;
 
@@ -184,6 +198,12 @@ public final class HostLink {
         }
         if (link.askedNanos.stream().anyMatch(asked -> System.nanoTime() - asked > SILENCE_NANOS)) {
             throw new IOException(peer.monitor() + " does not respond");
+        }
+        if (!link.answered && link.polls.size() >= CROWD_MIN) {
+            throw new IOException(peer.monitor() + " has not answered yet");
+        }
+        if (link.absent.size() >= CROWD_MIN && link.absent.contains(peer.selector())) {
+            throw new IOException(peer.monitor() + " has not started its replica of this volume yet");
         }
     }
 
@@ -287,7 +307,9 @@ public final class HostLink {
     }
 
     private long pauseNanos(long begin, long due) {
-        long least = client == null ? Timing.TICK_NANOS : INTERVAL_MIN_NANOS;
+        long least = client == null
+                ? Timing.TICK_NANOS
+                : Math.clamp(polls.size() * POLL_NANOS, INTERVAL_MIN_NANOS, Timing.TICK_NANOS);
         return begin + Math.max(least, hurried.get() ? 0 : due - begin) - System.nanoTime();
     }
 
@@ -311,6 +333,9 @@ public final class HostLink {
                 if (poll != null) {
                     poll.outcome = outcome;
                     poll.changed = true;
+                    boolean lacksCommand =
+                            outcome.path("class").asText().equals(ErrorClass.COMMAND_NOT_FOUND.wireName());
+                    boolean _ = lacksCommand ? absent.add(poll.volume) : absent.remove(poll.volume);
                 }
             }
             answered = true;
@@ -361,6 +386,7 @@ public final class HostLink {
             if (!polls.contains(poll)) {
                 changes.withArrayProperty("remove").add(poll.id);
                 each.remove();
+                absent.remove(poll.volume);
             }
         }
         int added = 0;
@@ -371,10 +397,11 @@ public final class HostLink {
                 poll.sent = null;
             }
             if ((arguments != poll.sent || lazy != poll.lazy) && polls.contains(poll)) {
-                if (added++ == ADDED_MAX) {
+                if (added >= (poll.listener.needsConnection() ? ADDED_MAX : QUERIES_ADDED_MAX)) {
                     hurry();
-                    break;
+                    continue;
                 }
+                added++;
                 poll.sent = arguments;
                 poll.lazy = lazy;
                 announced.put(poll.id, poll);
@@ -428,5 +455,6 @@ public final class HostLink {
         }
         announced.values().forEach(poll -> poll.sent = null);
         announced.clear();
+        absent.clear();
     }
 }

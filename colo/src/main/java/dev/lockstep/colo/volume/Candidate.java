@@ -48,6 +48,9 @@ final class Candidate implements HostLink.Listener {
     private volatile String condition = "has not answered yet";
     private volatile boolean unsupported;
 
+    /// Whether the last poll has found no node that answers it. The start of a replica counts as a change.
+    private volatile boolean lacksCommand;
+
     /// The last poll that has ended.
     private volatile Poll last = new Poll(System.nanoTime(), null, Optional.empty());
 
@@ -105,7 +108,7 @@ final class Candidate implements HostLink.Listener {
 
     @Override
     public boolean isLazy() {
-        return !forwarder.needsRoute() && !forwarder.forwardsClients();
+        return lacksCommand || (!forwarder.needsRoute() && !forwarder.forwardsClients());
     }
 
     @Override
@@ -117,6 +120,7 @@ final class Candidate implements HostLink.Listener {
 
     private Optional<VolumeProtocol.Offer> decode(JsonNode reply) throws QmpException {
         unsupported = false;
+        lacksCommand = false;
         String name = reply.path("pair").asText();
         if (!name.equals(peer.target().export())) {
             condition = "belongs to the pair '%s'".formatted(name);
@@ -148,7 +152,7 @@ final class Candidate implements HostLink.Listener {
     }
 
     private void fail(Exception cause, long beginNanos) {
-        boolean lacksCommand = cause instanceof QmpException e && e.errorClass() == ErrorClass.COMMAND_NOT_FOUND;
+        lacksCommand = cause instanceof QmpException e && e.errorClass() == ErrorClass.COMMAND_NOT_FOUND;
         unsupported = lacksCommand && onHostLink == null;
         if (lacksCommand) {
             condition = unsupported ? "does not accept forwarded requests" : "runs no replica";
