@@ -56,7 +56,7 @@ def alternate(contenders, options):
 
 
 class Client:
-    """An NBD client that can write one block durably."""
+    """An NBD client that can write one block durably, and read it."""
 
     def __init__(self, path, name):
         self.socket = socket.socket(socket.AF_UNIX)
@@ -69,7 +69,7 @@ class Client:
     def receive(self, count):
         data = self.socket.recv(count, socket.MSG_WAITALL)
         if len(data) < count:
-            sys.exit("the server closed an NBD connection")
+            raise ConnectionError("the server closed an NBD connection")
         return data
 
     def start_write(self):
@@ -80,6 +80,12 @@ class Client:
     def await_write(self):
         if error := struct.unpack(">IIQ", self.receive(16))[1]:
             sys.exit(f"a write failed with error {error}")
+
+    def read(self):
+        """Reads one sector, and returns whether that has succeeded."""
+        request_magic, read = 0x25609513, 0
+        self.socket.sendall(struct.pack(">IHHQQI", request_magic, 0, read, 0, 0, 512))
+        return struct.unpack(">IIQ", self.receive(16))[1] == 0 and bool(self.receive(512))
 
     def close(self):
         self.socket.close()
@@ -108,9 +114,15 @@ class Cluster(pairs.Pair):
         self.await_healthy()
 
     def start_host(self, host):
+        self.spawn_host(host)
+        self.await_ready(host)
+
+    def spawn_host(self, host):
         self.etcds[host] = self.spawn("sh", "-c", 'set -a; . "$0"; exec etcd', self.run / host / "cluster.etcd/etcd.env")
         self.services[host] = self.spawn("env", f"LOCKSTEP_JAVA_OPTS={self.java_options}", f"LOCKSTEP_GUEST_SOCKET={self.run}/no-libvirt",
                                          LOCKSTEP, "cluster", "serve", "--config", self.run / host / "cluster.host")
+
+    def await_ready(self, host):
         if not self.services[host].stdout.readline().startswith("ready: "):
             sys.exit(f"{host} did not start")
 
