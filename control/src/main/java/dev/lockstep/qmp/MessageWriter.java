@@ -247,7 +247,8 @@ final class MessageWriter {
     }
 
     private ByteBuffer gather(byte[] first) {
-        ByteBuffer batch = ByteBuffer.allocate(BATCH_BYTES).put(first);
+        ByteBuffer batch = ByteBuffer.allocate((int) Math.min(BATCH_BYTES, first.length + queuedBytes))
+                .put(first);
         for (byte[] next = queue.peek(); next != null && next.length <= batch.remaining(); next = queue.peek()) {
             queue.remove();
             queuedBytes -= next.length;

@@ -58,6 +58,10 @@ final class Multiplexer {
         Thread.ofVirtual().name("qmp-streams-write").start(this::write);
     }
 
+    static boolean isStream(ByteChannel channel) {
+        return channel instanceof Stream;
+    }
+
     private void write() {
         try {
             try {

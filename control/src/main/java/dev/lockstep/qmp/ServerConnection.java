@@ -122,9 +122,10 @@ final class ServerConnection implements Caller {
         actions.forEach(Runnable::run);
     }
 
-    /// Sends an event if the client has negotiated. Disconnects a client whose queue is full.
+    /// Sends an event if the client has negotiated. Disconnects a client whose queue is full. The streams of a
+    /// [SharedConnection] carry no events.
     void event(byte[] message) {
-        if (negotiated && !outbox.offer(message)) {
+        if (negotiated && !Multiplexer.isStream(channel) && !outbox.offer(message)) {
             LOG.warn("disconnected {}: it does not read its events", description);
             disconnect();
         }

@@ -15,6 +15,7 @@ import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -99,6 +100,22 @@ class SharedConnectionTest {
             assertEchoes(b, 1);
         }
         await().until(() -> second.connectionCount() == 0);
+    }
+
+    @Test
+    void a_stream_carries_no_events() throws Exception {
+        List<ObjectNode> events = new CopyOnWriteArrayList<>();
+        try (QmpClient client = shared.connect(TIMEOUT, null, "a", new QmpClient.Listener() {
+            @Override
+            public void eventMessage(ObjectNode message) {
+                events.add(message);
+            }
+        })) {
+            assertEchoes(client, 1);
+            first.event("STOP", Json.object());
+            assertEchoes(client, 1);
+            assertEquals(List.of(), events);
+        }
     }
 
     @Test

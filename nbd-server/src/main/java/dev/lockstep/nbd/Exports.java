@@ -40,6 +40,13 @@ public interface Exports {
     /// Returns the exports that a listing shows.
     List<Export> list();
 
+    /// Whether an export requires TLS. It is called for each name that is refused to a client without TLS.
+    ///
+    /// @hidden
+    default boolean hasTlsOnly() {
+        return list().stream().anyMatch(Export::tlsOnly);
+    }
+
     /// Called on an event loop when a connection that used an export has ended.
     ///
     /// @param orderly whether the client sent `NBD_CMD_DISC`; if not, it may reconnect and continue

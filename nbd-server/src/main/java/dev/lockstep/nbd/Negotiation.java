@@ -304,10 +304,8 @@ public record Negotiation(Exports exports, boolean manyConnections, Set<Degradat
     /// missing one.
     private Exports.Answer resolve(Agreement agreed, String name) {
         Exports.Answer answer = exports.resolve(name);
-        boolean hidden = !agreed.tls
-                && (answer instanceof Found(Export export)
-                        ? export.tlsOnly()
-                        : exports.list().stream().anyMatch(Export::tlsOnly));
+        boolean hidden =
+                !agreed.tls && (answer instanceof Found(Export export) ? export.tlsOnly() : exports.hasTlsOnly());
         if (!hidden) {
             return answer;
         }

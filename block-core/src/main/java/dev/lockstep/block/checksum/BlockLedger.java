@@ -239,6 +239,9 @@ final class BlockLedger {
 
     /// Returns the blocks that are unreadable, damaged or lost.
     List<Run> faults() {
+        if (!hasFaults) {
+            return List.of();
+        }
         try (var _ = lock()) {
             RangeSet all = new RangeSet();
             FAULTS.forEach(entry -> runs(entry).forEach(run -> all.add(run.first(), run.end())));

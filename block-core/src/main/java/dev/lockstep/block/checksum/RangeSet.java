@@ -57,9 +57,11 @@ public final class RangeSet {
     }
 
     public List<Run> runs() {
-        return runs.entrySet().stream()
-                .map(it -> new Run(it.getKey(), it.getValue()))
-                .toList();
+        return runs.isEmpty()
+                ? List.of()
+                : runs.entrySet().stream()
+                        .map(it -> new Run(it.getKey(), it.getValue()))
+                        .toList();
     }
 
     /// Returns at most a number of runs that cover the set. The narrowest gaps are closed first.

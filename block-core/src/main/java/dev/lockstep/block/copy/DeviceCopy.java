@@ -172,8 +172,9 @@ public final class DeviceCopy {
         }
 
         private ByteBuffer target(Piece data) {
-            if (buffer == null) {
-                buffer = CopyBuffers.allocate(options.requestBytes());
+            if (buffer == null || buffer.capacity() < data.length()) {
+                // Many resyncs consist of one short piece.
+                buffer = CopyBuffers.allocate(buffer == null ? (int) data.length() : options.requestBytes());
             }
             return buffer.clear().limit((int) data.length());
         }

@@ -23,7 +23,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
-import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.TreeMap;
 import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
 import java.util.regex.Matcher;
@@ -71,7 +71,7 @@ public final class CatalogStore implements AutoCloseable {
     private final EtcdClient etcd;
     private final String host;
     private final EtcdClient.Mirror mirror;
-    private final List<Runnable> listeners = new CopyOnWriteArrayList<>();
+    private final ViewListeners listeners = new ViewListeners();
 
     /// Admits one transaction at a time, because a host has one receipt.
     private final Semaphore writing = new Semaphore(1, true);
@@ -102,14 +102,21 @@ public final class CatalogStore implements AutoCloseable {
 
     private final class Follower implements EtcdMirror.Listener {
         private final Map<String, Presence> online = new HashMap<>();
-        private final Map<String, Membership> memberships = new HashMap<>();
-        private final Map<String, ScrubRecord> scrubs = new HashMap<>();
+        private final Map<String, Membership> memberships = new TreeMap<>();
+        private final Map<String, ScrubRecord> scrubs = new TreeMap<>();
 
         @Override
         public void changed(Map<String, Optional<Etcd.Entry>> changes) {
             CatalogEdit edit = new CatalogEdit();
             changes.forEach((key, entry) -> apply(key, entry.map(Etcd.Entry::value), edit));
+            boolean urgent = outage != null
+                    || changes.keySet().stream().anyMatch(key -> key.startsWith(CATALOG) || key.startsWith(ONLINE));
             publish(stored.with(edit), null);
+            if (urgent) {
+                listeners.report();
+            } else {
+                listeners.reportSoon(memberships.size());
+            }
         }
 
         private void apply(String key, Optional<String> value, CatalogEdit edit) {
@@ -137,6 +144,7 @@ public final class CatalogStore implements AutoCloseable {
             Note next = describeOutage(reason);
             if (!next.equals(outage)) {
                 publish(stored, next);
+                listeners.report();
             }
         }
 
@@ -171,6 +179,7 @@ public final class CatalogStore implements AutoCloseable {
                             saved, last.online(), last.memberships(), last.scrubs(), fault(saved, last.online()));
                 }
             });
+            listeners.report();
         }
     }
 
@@ -179,7 +188,6 @@ public final class CatalogStore implements AutoCloseable {
             change.run();
         }
         changed.signal();
-        listeners.forEach(Runnable::run);
     }
 
     private @Nullable Note fault(Catalog catalog, Map<String, Presence> online) {
@@ -254,7 +262,7 @@ public final class CatalogStore implements AutoCloseable {
         return !CONNECTING.equals(outage);
     }
 
-    /// Adds a listener that runs after each change of the view, and must not block.
+    /// Adds a listener that runs [after changes][ViewListeners] of the view, and must not block.
     public void onChange(Runnable listener) {
         listeners.add(listener);
     }

@@ -29,7 +29,7 @@ final class LocalSnapshots implements AutoCloseable {
     private static final List<String> STATES =
             List.of(SnapshotIndex.COMPLETE, SnapshotIndex.PENDING, SnapshotIndex.ABORTED, SnapshotIndex.DELETED);
 
-    private record Orders(ReplicaSnapshots replica, Set<Nonce> wanted, Set<Nonce> deleted) {}
+    private record Orders(MemberNode replica, Set<Nonce> wanted, Set<Nonce> deleted) {}
 
     private final SnapshotHost host;
     private final Loop loop = new Loop("snapshots", this::run);
@@ -50,11 +50,11 @@ final class LocalSnapshots implements AutoCloseable {
         ClusterView view = host.store().view();
         Map<String, Orders> next = new HashMap<>();
         for (VolumeRecord volume : view.catalog().volumes().values()) {
-            Optional<ReplicaSnapshots> replica = replica(host, volume);
+            Optional<MemberNode> replica = node(host, volume);
             if (replica.isPresent()) {
                 Orders orders = orders(view, volume, replica.get());
                 if (!orders.equals(given.get(volume.id()))) {
-                    replica.get().retain(orders.wanted(), orders.deleted());
+                    replica.get().snapshots().retain(orders.wanted(), orders.deleted());
                 }
                 next.put(volume.id(), orders);
             }
@@ -67,13 +67,15 @@ final class LocalSnapshots implements AutoCloseable {
     }
 
     static Optional<ReplicaSnapshots> replica(SnapshotHost host, VolumeRecord volume) {
-        return volume.involves(host.name())
-                ? host.nodes().replica(volume.selector()).map(MemberNode::snapshots)
-                : Optional.empty();
+        return node(host, volume).map(MemberNode::snapshots);
+    }
+
+    private static Optional<MemberNode> node(SnapshotHost host, VolumeRecord volume) {
+        return volume.involves(host.name()) ? host.nodes().replica(volume.selector()) : Optional.empty();
     }
 
     /// Nothing is deleted unless the view is current, because another host's catalog may have it as complete.
-    private static Orders orders(ClusterView view, VolumeRecord volume, ReplicaSnapshots replica) {
+    private static Orders orders(ClusterView view, VolumeRecord volume, MemberNode replica) {
         Catalog catalog = view.catalog();
         Set<Nonce> wanted = ids(catalog, SnapshotIndex.COMPLETE, volume);
         Set<Nonce> deleted = ids(catalog, SnapshotIndex.DELETED, volume);

@@ -47,7 +47,7 @@ public final class ArbiterClient implements StoreIdentity, AutoCloseable {
 
     @Override
     public String readStoreId() throws IOException, InterruptedException {
-        return identify(shared.etcd.call("kv/range", storeKey()));
+        return identify(shared.transactions.read(storeKey()));
     }
 
     private String identify(JsonNode range) throws IOException, InterruptedException {

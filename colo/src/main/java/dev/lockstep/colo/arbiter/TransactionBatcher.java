@@ -25,19 +25,22 @@ final class TransactionBatcher {
     /// By default, etcd accepts 128 operations in a transaction, including those of a nested one.
     private static final int BATCH_MAX = 64;
 
-    /// A transaction. Its outcome is set before `done` is released.
+    /// A transaction or a read. Its outcome is set before `done` is released.
     private static final class Pending {
-        final Nonce volume;
-        final ObjectNode transaction;
+        /// Operations with equal subjects go into different batches.
+        final Object subject;
+
+        final ObjectNode operation;
         final CountDownLatch done = new CountDownLatch(1);
         JsonNode response = Json.object();
+        JsonNode header = Json.object();
 
         @Nullable
         Throwable failure;
 
-        Pending(Nonce volume, ObjectNode transaction) {
-            this.volume = volume;
-            this.transaction = transaction;
+        Pending(Object subject, ObjectNode operation) {
+            this.subject = subject;
+            this.operation = operation;
         }
     }
 
@@ -55,7 +58,10 @@ final class TransactionBatcher {
     ///
     /// @throws IOException if the outcome is unknown
     JsonNode run(Nonce volume, ObjectNode transaction) throws IOException, InterruptedException {
-        Pending pending = new Pending(volume, transaction);
+        return run(new Pending(volume, Json.object().set("requestTxn", transaction)), "response_txn");
+    }
+
+    private JsonNode run(Pending pending, String responseName) throws IOException, InterruptedException {
         queue.add(pending);
         if (backlog.getAndIncrement() == 0) {
             // A virtual thread would queue behind the work of all volumes after each request.
@@ -65,15 +71,22 @@ final class TransactionBatcher {
         if (pending.failure != null) {
             throw new IOException(pending.failure.getMessage(), pending.failure);
         }
-        return pending.response;
+        JsonNode response = pending.response.path(responseName);
+        // Only the outer header has the cluster's ID.
+        return response instanceof ObjectNode nested ? nested.set("header", pending.header) : response;
+    }
+
+    /// Runs a linearizable range request as part of the next batch, and returns its response.
+    JsonNode read(ObjectNode range) throws IOException, InterruptedException {
+        return run(new Pending(new Object(), Json.object().set("requestRange", range)), "response_range");
     }
 
     private void sendAll() {
         for (int left = backlog.get(); left > 0; ) {
             // etcd rejects a request that writes a key twice.
-            Map<Nonce, Pending> batch = new LinkedHashMap<>();
+            Map<Object, Pending> batch = new LinkedHashMap<>();
             int wanted = Math.min(left, BATCH_MAX);
-            queue.removeIf(it -> batch.size() < wanted && batch.putIfAbsent(it.volume, it) == null);
+            queue.removeIf(it -> batch.size() < wanted && batch.putIfAbsent(it.subject, it) == null);
             try {
                 send(batch.values());
             } catch (IOException | InterruptedException | RuntimeException | Error e) {
@@ -87,13 +100,17 @@ final class TransactionBatcher {
     private void send(Collection<Pending> batch) throws IOException, InterruptedException {
         ObjectNode request = Json.object();
         ArrayNode operations = request.putArray("success");
-        batch.forEach(it -> operations.addObject().set("requestTxn", it.transaction));
-        JsonNode responses = etcd.call("kv/txn", request).path("responses");
+        batch.forEach(it -> operations.add(it.operation));
+        JsonNode reply = etcd.call("kv/txn", request);
+        JsonNode responses = reply.path("responses");
         if (responses.size() != batch.size()) {
             throw new IOException(
                     "etcd returned %d results for %d transactions".formatted(responses.size(), batch.size()));
         }
         Iterator<JsonNode> results = responses.iterator();
-        batch.forEach(it -> it.response = results.next().path("response_txn"));
+        for (Pending pending : batch) {
+            pending.response = results.next();
+            pending.header = reply.path("header");
+        }
     }
 }

@@ -46,7 +46,9 @@ final class ChecksumBackfill {
     /// Runs a step if there is one, and returns the pause before the next call. A resync comes first.
     Duration step() {
         List<AttachedPeer> inSync = pair.peersInSync();
-        if (!verifier.isMajority(inSync) || inSync.size() < pair.peers().size()) {
+        if (!verifier.isMajority(inSync)
+                || inSync.size() < pair.peers().size()
+                || SessionBurst.SHARED.isRecent(System.nanoTime())) {
             return POLL_INTERVAL;
         }
         if (!inSync.equals(peers)) {

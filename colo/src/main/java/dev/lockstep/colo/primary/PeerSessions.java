@@ -172,8 +172,8 @@ final class PeerSessions {
 
     /// Starts the resync of a session's peer, if it is attached.
     ///
-    /// @param incomplete whether the peer has no complete copy
-    void startResync(Nonce session, Optional<BitSet> peerRegions, boolean incomplete) {
+    /// @param urgent whether the peer has no complete copy, or the volume serves only after the resync
+    void startResync(Nonce session, Optional<BitSet> peerRegions, boolean urgent) {
         locked(() -> peer(session).ifPresent(peer -> {
             ResyncTask resync = new ResyncTask(pair, peer, peerRegions);
             if (settings.rebuildLimit() != null) {
@@ -182,7 +182,7 @@ final class PeerSessions {
             resyncs.put(session, resync);
             applyResyncRate();
             Thread.ofVirtual().name("colo-copy").start(() -> {
-                if (!incomplete && peerRegions.isPresent()) {
+                if (!urgent && peerRegions.isPresent()) {
                     SessionBurst.SHARED.awaitEnd();
                 }
                 runResync(peer, resync);

@@ -73,6 +73,9 @@ public final class PrimaryExecutor implements AutoCloseable {
 
     private volatile Mode mode = Mode.CHECKPOINT;
 
+    /// See [ReplicaState#awaitsComparison]. Used only by the actor's thread.
+    private boolean awaitsComparison;
+
     /// Creates the executor of a primary that has no session yet.
     ///
     /// @param guest the gate above the pair device, which only the state machine shuts
@@ -191,6 +194,7 @@ public final class PrimaryExecutor implements AutoCloseable {
     public void installed(ReplicaState node) {
         pair.permit(node.acknowledgement());
         mode = node.mode();
+        awaitsComparison = node.awaitsComparison();
         pair.fullDisks.minimum = node.membership().map(Membership::minimum).orElse(0);
         pair.diskFailed = node.diskState() == DiskState.FAILED;
         verifier.setMembership(node.membership());
@@ -221,7 +225,7 @@ public final class PrimaryExecutor implements AutoCloseable {
             case Action.FailRemote(Optional<Nonce> session, String reason) -> sessions.end(session, reason);
             case Action.InvalidatePeer() -> tracking().invalidate();
             case Action.StartCopy(Nonce session, Optional<BitSet> peerRegions, boolean incomplete) ->
-                sessions.startResync(session, peerRegions, incomplete);
+                sessions.startResync(session, peerRegions, incomplete || awaitsComparison);
             default -> {
                 return false;
             }

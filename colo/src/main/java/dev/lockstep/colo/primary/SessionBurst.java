@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import java.util.OptionalLong;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 
@@ -22,12 +23,24 @@ final class SessionBurst {
     /// The latest attachments. A race between two of them only makes the count smaller.
     private volatile Run run = new Run(0, 0);
 
+    /// When the latest attachment of a burst began.
+    private volatile OptionalLong burstNanos = OptionalLong.empty();
+
     private record Run(int attachments, long lastNanos) {}
 
     /// Records that a primary begins to attach a secondary.
     void attaching(long nanos) {
         Run before = run;
         run = new Run(nanos - before.lastNanos < GAP_NANOS ? before.attachments + 1 : 1, nanos);
+        if (run.attachments >= ATTACHMENTS_MIN) {
+            burstNanos = OptionalLong.of(nanos);
+        }
+    }
+
+    /// Whether there has been a burst in the last seconds, so that background work should not open connections.
+    boolean isRecent(long nanos) {
+        OptionalLong last = burstNanos;
+        return last.isPresent() && nanos - last.getAsLong() < DELAY_NANOS_MAX;
     }
 
     /// Returns for how long the present burst lasts at least; 0 if there is none.

@@ -15,6 +15,7 @@ import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -50,6 +51,11 @@ final class LockFile implements AutoCloseable {
     private Optional<String> damage = Optional.empty();
 
     private boolean knowsSizes = true;
+
+    /// The inputs with which [#claim] last found nothing to write. Each store of a record claims the file.
+    private @Nullable Claim unchanged;
+
+    private record Claim(String text, DiskMarks marks, List<Long> sizes) {}
 
     private LockFile(Path path, FileChannel channel, DiskMarks marks, Supplier<List<Long>> sizes) throws IOException {
         this.path = path;
@@ -99,7 +105,7 @@ final class LockFile implements AutoCloseable {
     }
 
     private void read() throws IOException {
-        ByteBuffer bytes = ByteBuffer.allocate(BYTES_MAX);
+        ByteBuffer bytes = ByteBuffer.allocate((int) Math.min(BYTES_MAX, channel.size()));
         while (bytes.hasRemaining() && channel.read(bytes, bytes.position()) >= 0) {
             // Reads until the end or the limit.
         }
@@ -187,6 +193,10 @@ final class LockFile implements AutoCloseable {
 
     /// Makes the file describe the present disks.
     void claim() throws IOException {
+        Claim claim = new Claim(text, marks, List.copyOf(sizes.get()));
+        if (claim.equals(unchanged) && damage.isEmpty()) {
+            return;
+        }
         String described = text.lines()
                 .filter(line -> !DiskMarks.isSize(line))
                 .map(line -> line + "\n")
@@ -197,6 +207,10 @@ final class LockFile implements AutoCloseable {
         damage = Optional.empty();
         knowsSizes = true;
         recordSizes();
+        if (text.equals(claim.text())
+                && marks.sizeLines(text.lines().toList(), claim.sizes()).isEmpty()) {
+            unchanged = claim;
+        }
     }
 
     /// Makes the file describe no disk, unless it is known not to describe the present ones.

@@ -70,6 +70,12 @@ public final class SharedServer {
                     .toList();
         }
 
+        /// The listener decides on TLS for all volumes, so a client that retries need not cause a listing of them.
+        @Override
+        public boolean hasTlsOnly() {
+            return false;
+        }
+
         /// The loop of a server for one volume may wait for the disk already.
         @Override
         public Scheduling scheduling(Export export) {

@@ -3,6 +3,8 @@ package dev.lockstep.colo.primary;
 import static dev.lockstep.colo.primary.SessionBurst.ATTACHMENTS_MIN;
 import static dev.lockstep.colo.primary.SessionBurst.GAP_NANOS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import org.junit.jupiter.api.Test;
 
@@ -15,12 +17,14 @@ class SessionBurstTest {
             burst.attaching(now += GAP_NANOS / 2);
             assertEquals(0, burst.remainingNanos(now));
         }
-
+        assertFalse(burst.isRecent(now));
         burst.attaching(now);
         assertEquals(GAP_NANOS, burst.remainingNanos(now));
         assertEquals(0, burst.remainingNanos(now += GAP_NANOS));
 
         burst.attaching(now);
         assertEquals(0, burst.remainingNanos(now));
+        assertTrue(burst.isRecent(now));
+        assertFalse(burst.isRecent(now + 100 * GAP_NANOS));
     }
 }

@@ -242,7 +242,7 @@ public final class ArgumentRecord<A extends Record> {
                             .toList());
         }
         if (plain.isRecord() && plain != Options.class) {
-            Structure object = new ArgumentRecord<>(plain.asSubclass(Record.class)).structure(plain.getSimpleName());
+            Structure object = of(plain.asSubclass(Record.class)).structure(plain.getSimpleName());
             return plain.isAnnotationPresent(TextFor.class) ? new TextOr(object) : object;
         }
         return switch (plain.getSimpleName()) {
@@ -277,7 +277,7 @@ public final class ArgumentRecord<A extends Record> {
         }
         if (plain.isRecord()) {
             TextFor member = plain.getAnnotation(TextFor.class);
-            return new ArgumentRecord<>(plain.asSubclass(Record.class))
+            return of(plain.asSubclass(Record.class))
                     .read(member != null && json.isTextual() ? Json.object().set(member.value(), json) : json);
         }
         return switch (plain.getSimpleName()) {

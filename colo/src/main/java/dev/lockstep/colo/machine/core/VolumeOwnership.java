@@ -31,7 +31,12 @@ public final class VolumeOwnership {
         } else if (event instanceof Event.PeerRequest(long call, Message.SetOwner message)) {
             accept(t, call, message);
         } else {
-            return t.node.secondaries().stream().anyMatch(peer -> confirms(t, peer, event));
+            for (PeerState peer : t.node.secondaries()) {
+                if (confirms(t, peer, event)) {
+                    return true;
+                }
+            }
+            return false;
         }
         return true;
     }

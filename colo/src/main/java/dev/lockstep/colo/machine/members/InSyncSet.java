@@ -61,8 +61,8 @@ final class InSyncSet {
             }
         }
         if (present < minimum(node)) {
-            return Optional.of("%d members in sync (the minimum), and %d %s"
-                    .formatted(minimum(node), present, present == 1 ? "is" : "are"));
+            return Optional.of(
+                    minimum(node) + " members in sync (the minimum), and " + present + (present == 1 ? " is" : " are"));
         }
         if (!missing.isEmpty()) {
             return Optional.of(String.join(" and ", missing) + ", or for the arbiter to record the loss");

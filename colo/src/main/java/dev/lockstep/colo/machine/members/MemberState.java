@@ -268,7 +268,7 @@ public final class MemberState extends NodeState {
     public boolean holdsWrites() {
         return role == Role.PRIMARY
                 && state != State.FAILED
-                && acknowledgement().holds();
+                && (durable.isEmpty() || InSyncSet.holdReason(this).isPresent());
     }
 
     @Override
