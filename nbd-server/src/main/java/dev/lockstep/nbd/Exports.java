@@ -67,23 +67,40 @@ public interface Exports {
         return new Attachment(export.root(), () -> {});
     }
 
-    /// The threads on which a server executes the requests of a connection that have to wait.
+    /// The result of [#scheduling].
     ///
+    /// @deprecated a server chooses its threads by [#isReplicated] and [#isReplica]
     /// @hidden
+    @Deprecated
     enum Scheduling {
-        /// Each request has a virtual thread.
         VIRTUAL_THREADS,
-        /// Flushes run on a platform thread of the connection, and those that wait for it are combined.
         FLUSH_THREAD,
-        /// As [#FLUSH_THREAD], and a busy connection gets an event loop of its own, which may wait for the disk.
         DEDICATED_LOOP
     }
 
-    /// Returns how the requests of an export's connections are executed.
+    /// Returns a hint that servers ignore.
     ///
+    /// @deprecated override [#isReplicated] and [#isReplica]
     /// @hidden
+    @Deprecated
     default Scheduling scheduling(Export export) {
         return Scheduling.VIRTUAL_THREADS;
+    }
+
+    /// Whether writes usually wait for other hosts or come from them. The threads of the server's event loops then
+    /// execute flushes and lone writes themselves, which saves two thread switches each.
+    ///
+    /// @hidden
+    default boolean isReplicated() {
+        return false;
+    }
+
+    /// Whether an export of a [replicated][#isReplicated] server is the disk of a secondary. Its writes and flushes run
+    /// on a [dev.lockstep.block.DedicatedThread].
+    ///
+    /// @hidden
+    default boolean isReplica(Export export) {
+        return false;
     }
 
     /// Returns a fixed set of exports, looked up by exact name.

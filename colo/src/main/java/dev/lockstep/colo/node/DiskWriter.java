@@ -1,9 +1,6 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.block.BlockDevice;
-import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.BatchWorker;
-import java.nio.ByteBuffer;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /// Executes the cached writes of one replica in batches, on one thread. A file's cached writes exclude each other
@@ -11,9 +8,6 @@ import java.util.concurrent.atomic.AtomicInteger;
 ///
 /// A write that needs a read or a sync first gets a virtual thread, so that it delays no other write.
 final class DiskWriter {
-    /// The most that a file accepts in one [BlockDevice#writeNow].
-    private static final int PIECE_BYTES = 256 << 10;
-
     /// After this many declined writes in a row, as with direct I/O, only one write in as many is tried.
     private static final int DECLINED_MAX = 16;
 
@@ -42,18 +36,5 @@ final class DiskWriter {
             declined.updateAndGet(count -> Math.min(count + 1, DECLINED_MAX));
             Thread.startVirtualThread(write);
         }
-    }
-
-    /// Writes a buffer of any length with [BlockDevice#writeNow], without moving its position.
-    ///
-    /// @return false if the disk has declined a part of it
-    static boolean writeCached(BlockDevice disk, long offset, ByteBuffer source) throws BlockException {
-        for (int done = 0, step; done < source.remaining(); done += step) {
-            step = Math.min(PIECE_BYTES, source.remaining() - done);
-            if (!disk.writeNow(offset + done, source.slice(source.position() + done, step))) {
-                return false;
-            }
-        }
-        return true;
     }
 }

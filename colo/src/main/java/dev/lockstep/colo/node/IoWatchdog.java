@@ -22,7 +22,7 @@ final class IoWatchdog {
     final class Operation implements AutoCloseable {
         private final long beganNanos = System.nanoTime();
         private final String subject;
-        private final WatchedDisk.Failure range;
+        private volatile WatchedDisk.Failure range;
 
         /// Whether the operation has been reported or abandoned.
         private volatile boolean overdue;
@@ -34,6 +34,11 @@ final class IoWatchdog {
 
         WatchedDisk.Failure range() {
             return range;
+        }
+
+        /// Records that the operation continues with a flush, whose failure concerns all earlier writes.
+        void beginFlush() {
+            range = WatchedDisk.Failure.NO_RANGE;
         }
 
         /// Describes the time-out.

@@ -134,8 +134,8 @@ final class NodeExports implements HostVolume.Replica {
         }
 
         @Override
-        public Scheduling scheduling(Export export) {
-            return target.scheduling(export);
+        public boolean isReplica(Export export) {
+            return target.isReplica(export);
         }
 
         @Override

@@ -3,6 +3,8 @@ package dev.lockstep.colo.node;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Capabilities;
+import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
@@ -16,6 +18,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Startable;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.primary.IoGuard;
+import dev.lockstep.unix.LoopThreads;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.List;
@@ -174,13 +177,28 @@ final class WatchedDisk {
 
         private final DiskWriter writer = new DiskWriter();
 
-        /// Lets one flush at a time use a platform thread.
-        private final Semaphore flushThread = new Semaphore(1);
+        /// Limits the flushes and durable writes that have a platform thread.
+        private final Semaphore syncThreads = new Semaphore(8);
 
         private volatile boolean abandoned;
 
         private Device(Gate disk) {
             super(disk);
+        }
+
+        /// FUA is native, so that no gate above turns a durable write into two round trips.
+        @Override
+        public Capabilities capabilities() {
+            Capabilities below = child.capabilities();
+            return new Capabilities(
+                    below.readOnly(),
+                    Support.NATIVE,
+                    below.zero(),
+                    below.discard(),
+                    below.alignment(),
+                    below.alignedBuffers(),
+                    below.preferredBlockSize(),
+                    below.sharedFlush());
         }
 
         /// Fails the requests that wait for the disk, and all later ones.
@@ -189,10 +207,10 @@ final class WatchedDisk {
             waiters.forEach(LockSupport::unpark);
         }
 
-        /// Requests run on virtual threads. The node's own work runs on platform threads, and is not abandoned.
+        /// Requests run on virtual threads or on those of an event loop. The node's own work is not abandoned.
         @Override
         public void run(String subject, Io io) throws BlockException {
-            if (Thread.currentThread().isVirtual()) {
+            if (Thread.currentThread().isVirtual() || LoopThreads.isCurrent()) {
                 start(subject, Failure.NO_RANGE, io).join(true);
                 return;
             }
@@ -253,9 +271,9 @@ final class WatchedDisk {
             // An abandoned write may store other bytes, but only in a range that the write-intent bitmap has marked.
             ByteBuffer view = source.duplicate();
             Failure range = new Failure(offset, view.remaining(), true);
-            Io blocking = () -> child.write(offset, view, flags);
-            if (!flags.isEmpty()) {
-                return start(name, range, blocking);
+            Io blocking = () -> child.write(offset, view, WriteFlag.NONE);
+            if (flags.contains(WriteFlag.FUA)) {
+                return startSyncing(range, blocking);
             }
             CachedWrite write = new CachedWrite(watchdog.begin(name, range), view, blocking);
             writer.start(write);
@@ -276,7 +294,9 @@ final class WatchedDisk {
 
         @Override
         public Pending startZero(long offset, long length, Set<WriteFlag> flags) {
-            return start(name, firstPart(offset, length, true), () -> child.zero(offset, length, flags));
+            Failure range = firstPart(offset, length, true);
+            Io zero = () -> child.zero(offset, length, WriteFlag.without(flags, WriteFlag.FUA));
+            return flags.contains(WriteFlag.FUA) ? startSyncing(range, zero) : start(name, range, zero);
         }
 
         @Override
@@ -285,32 +305,36 @@ final class WatchedDisk {
                     .await();
         }
 
-        /// A secondary's flush stays on a dedicated thread, because it is never abandoned.
         @Override
         public void flush() throws BlockException {
-            if (hasSuccessor || !DedicatedThread.isCurrent()) {
-                startFlush().await();
-                return;
-            }
-            Call call = new Call(watchdog.begin(name, Failure.NO_RANGE), child::flush);
-            call.run();
-            call.await();
+            startFlush().await();
         }
 
         @Override
         public Pending startFlush() {
-            if (!flushThread.tryAcquire()) {
-                return start(name, Failure.NO_RANGE, child::flush);
-            }
-            // A virtual thread would pass the sync on to a platform thread, which costs two more wake-ups.
-            Call call = new Call(watchdog.begin(name, Failure.NO_RANGE), () -> {
-                try {
-                    child.flush();
-                } finally {
-                    flushThread.release();
-                }
+            return startSyncing(Failure.NO_RANGE, () -> {});
+        }
+
+        /// Starts I/O that a flush follows. A virtual thread would pass the sync on to a platform thread, which
+        /// costs two more wake-ups.
+        private Call startSyncing(Failure range, Io io) {
+            IoWatchdog.Operation operation = watchdog.begin(name, range);
+            Call call = new Call(operation, () -> {
+                io.run();
+                operation.beginFlush();
+                child.flush();
             });
-            IoPool.start(call);
+            if (DedicatedThread.isCurrent() && !hasSuccessor) {
+                // A secondary's request is never abandoned.
+                call.run();
+            } else if (syncThreads.tryAcquire()) {
+                IoPool.start(() -> {
+                    call.run();
+                    syncThreads.release();
+                });
+            } else {
+                Thread.startVirtualThread(call);
+            }
             return call;
         }
 
@@ -387,7 +411,8 @@ final class WatchedDisk {
             public boolean runCached() {
                 try {
                     if (abandoned
-                            || !DiskWriter.writeCached(child, operation.range().offset(), source)) {
+                            || !DedicatedThread.writeCached(
+                                    child, operation.range().offset(), source)) {
                         return false;
                     }
                     wroteCached(operation.range());
@@ -432,16 +457,6 @@ final class WatchedDisk {
                 failure = outcome;
                 done = true;
                 LockSupport.unpark(waiter);
-            }
-
-            @Override
-            public boolean succeedsWithin(long nanos) {
-                long deadline = System.nanoTime() + nanos;
-                waiter = Thread.currentThread();
-                for (long left = nanos; !done && left > 0; left = deadline - System.nanoTime()) {
-                    LockSupport.parkNanos(this, left);
-                }
-                return done && failure == null;
             }
 
             /// Waits for a request to the disk, and reports its failure.

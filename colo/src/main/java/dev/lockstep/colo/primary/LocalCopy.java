@@ -142,7 +142,7 @@ final class LocalCopy {
     }
 
     /// Whether a write needs [#checkEdges]. It does not block.
-    boolean hasEdges(long offset, long length) {
+    private boolean hasEdges(long offset, long length) {
         return splitsTooManyRanges(offset, length)
                 || ((offset | length) % UNIT_BYTES != 0 && checksums().isPresent());
     }

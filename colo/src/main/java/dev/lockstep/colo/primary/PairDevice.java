@@ -7,7 +7,6 @@ import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.InlineWaits;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
@@ -22,7 +21,6 @@ import dev.lockstep.colo.primary.AckPolicy.Policy;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
-import org.jspecify.annotations.Nullable;
 
 /// A local disk and its replicas on any number of peers, as one device. Thread-safe.
 ///
@@ -51,8 +49,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     private final RangeLock unacknowledged = new RangeLock();
     private final RangeLock inFlight;
     private final OutOfSyncTracker outOfSync;
-    private final InlineWaits waits = new InlineWaits();
-    private final InlineWriter inline;
+
     private final AckPolicy ackPolicy = new AckPolicy();
 
     /// Lets concurrent flushes share one round to all disks. The disks themselves keep a failure.
@@ -76,7 +73,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         this.outOfSync = disk.outOfSync();
         this.inFlight = outOfSync.ranges;
         this.localCopy = new LocalCopy(disk, this::peers, listener);
-        this.inline = new InlineWriter(this, local, waits);
+
         this.fullDisks = new FullDisks(disk, ackPolicy, listener);
     }
 
@@ -139,16 +136,18 @@ public final class PairDevice implements BlockDevice, Abortable {
         ackPolicy.awaitNoHold();
         int length = source.remaining();
         ReplicatedRequest request = writeRequest(offset, source.duplicate(), flags);
-        waits.begins();
+
         try (var _ = unacknowledged.exclusive(offset, length)) {
             localCopy.checkEdges(offset, length);
             try (var _ = inFlight.exclusive(offset, length)) {
                 outOfSync.begin(offset, length);
-                track(request.startTogether(peers(), () -> startLocalWrite(offset, source, flags)), offset, length);
+                track(
+                        request.startTogether(peers(), () -> startLocalWrite(offset, source, flags)),
+                        offset,
+                        length,
+                        flags);
             }
             acknowledge(request);
-        } finally {
-            waits.ends();
         }
         source.position(source.limit());
         writeThrottle.pause();
@@ -159,26 +158,20 @@ public final class PairDevice implements BlockDevice, Abortable {
                 Operation.WRITE, offset, data.remaining(), peer -> peer.startWrite(offset, data.duplicate(), flags));
     }
 
-    /// Succeeds if there is no peer, or if a small write is the only request in flight.
+    /// Succeeds only if there is no peer.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        noteGuestRequest();
-        Policy now = ackPolicy.policy();
-        if (writeThrottle.isActive() || diskFailed || !now.isSteady()) {
-            return false;
-        }
-        if (!now.peers().isEmpty()) {
-            if (inline.write(now, offset, source) && ackPolicy.policy().equals(now)) {
-                source.position(source.limit());
-                writeWatch.completed();
-                return true;
-            }
-            waits.handsOver();
+        if (!mayWriteNow()) {
             return false;
         }
         int length = source.remaining();
-        try (Holds holds = tryBegin(now, offset, length)) {
-            if (holds == null || !local.writeNow(offset, source)) {
+        try (var first = unacknowledged.tryExclusive(offset, length);
+                var second = inFlight.tryExclusive(offset, length)) {
+            if (first == null
+                    || second == null
+                    || !mayWriteNow()
+                    || !outOfSync.beginNow(offset, length)
+                    || !local.writeNow(offset, source)) {
                 return false;
             }
             outOfSync.add(offset, length);
@@ -186,50 +179,14 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Both locks on the range of a write.
-    record Holds(RangeLock.Hold unacknowledged, RangeLock.Hold inFlight) implements AutoCloseable {
-        @Override
-        public void close() {
-            inFlight.close();
-            unacknowledged.close();
-        }
+    private boolean mayWriteNow() {
+        Policy now = ackPolicy.policy();
+        return now.peers().isEmpty() && now.isSteady() && !writeThrottle.isActive() && !diskFailed;
     }
 
     /// Whether writes wait, as they do while too few members are in sync.
     boolean holdsWrites() {
         return ackPolicy.policy().needed().holds();
-    }
-
-    /// Locks and marks the range of a write. Returns null if that might block, or if the policy has changed.
-    @Nullable
-    Holds tryBegin(Policy now, long offset, int length) {
-        RangeLock.Hold first = unacknowledged.tryExclusive(offset, length);
-        if (first == null) {
-            return null;
-        }
-        RangeLock.Hold second = inFlight.tryExclusive(offset, length);
-        if (second == null) {
-            first.close();
-            return null;
-        }
-        Holds holds = new Holds(first, second);
-        if (ackPolicy.policy().equals(now) && outOfSync.beginNow(offset, length)) {
-            return holds;
-        }
-        holds.close();
-        return null;
-    }
-
-    /// Completes a write that [InlineWriter] has stopped waiting for, and unlocks its range.
-    void finishLate(ReplicatedRequest request, Holds holds, long offset, int length) {
-        try (holds) {
-            request.awaitAll();
-            track(request, offset, length);
-            holds.inFlight.close();
-            acknowledge(request);
-        } catch (BlockException _) {
-            // The client receives the outcome of the repeated request.
-        }
     }
 
     @Override
@@ -253,7 +210,7 @@ public final class PairDevice implements BlockDevice, Abortable {
                 } else {
                     request.runTogether(peers(), onLocal);
                 }
-                track(request, offset, length);
+                track(request, offset, length, flags);
             }
             acknowledge(request);
         }
@@ -374,8 +331,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         if (peers.isEmpty()) {
             return;
         }
-        // Inline writes that timed out finish in the background, outside the guest's gate.
-        awaitWritesInFlight();
+
         ClusterBitmap differing = outOfSync.differing;
         for (long cluster = differing.nextSet(0);
                 cluster < differing.size();
@@ -391,7 +347,7 @@ public final class PairDevice implements BlockDevice, Abortable {
                     continue;
                 }
                 ReplicatedRequest request = writeRequest(offset, buffer, WriteFlag.NONE);
-                track(request.runOn(peers), offset, length);
+                track(request.runOn(peers), offset, length, WriteFlag.NONE);
                 if (request.succeeded()) {
                     differing.clear(cluster);
                 }
@@ -427,12 +383,13 @@ public final class PairDevice implements BlockDevice, Abortable {
         }
     }
 
-    /// Tracks a finished write as out of sync until the next flush. A peer that failed it is failed first, so that no
-    /// flush can succeed there and clear the range.
-    private void track(ReplicatedRequest request, long offset, long length) throws BlockException {
+    /// Tracks a finished write as out of sync until the next flush, unless it is durable on all disks. A peer that
+    /// failed it is failed first, so that no flush can succeed there and clear the range.
+    private void track(ReplicatedRequest request, long offset, long length, Set<WriteFlag> flags)
+            throws BlockException {
         fullDisks.settle(request, offset, length);
         request.loseFailedPeers(listener);
-        if (!request.refused()) {
+        if (!request.refused() && !(flags.contains(WriteFlag.FUA) && request.coversPeers())) {
             outOfSync.add(offset, length);
             if (request.localFailure != null && request.hasPeers()) {
                 OutOfSyncTracker.add(outOfSync.differing, offset, length);

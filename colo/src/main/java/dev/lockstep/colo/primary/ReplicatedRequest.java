@@ -2,7 +2,6 @@ package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.InlineWaits;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
@@ -29,6 +28,7 @@ final class ReplicatedRequest {
     BlockException peerFailure;
 
     private @Nullable Pending localPending;
+    private boolean peersHadRecentWrites = true;
 
     /// The request on one peer.
     private static final class Part {
@@ -112,41 +112,6 @@ final class ReplicatedRequest {
         return this;
     }
 
-    /// Starts the request on all disks, and waits up to 2 ms.
-    ///
-    /// @return whether all succeeded in that time; if not, the caller must call [#awaitAll]
-    boolean succeedsSoon(List<AttachedPeer> peers, BeginOnLocal onLocal) {
-        long deadline = System.nanoTime() + InlineWaits.NANOS;
-        begin(peers);
-        tryLocal(() -> localPending = onLocal.begin());
-        // The peers are slower, so the local disk seldom costs another wake-up.
-        boolean done = true;
-        for (Part part : parts) {
-            part.pending = unlessDone(part.pending, deadline);
-            done &= part.pending == null;
-        }
-        localPending = unlessDone(localPending, deadline);
-        return done && localPending == null && succeeded();
-    }
-
-    private static @Nullable Pending unlessDone(@Nullable Pending request, long deadline) {
-        boolean done = request == null
-                || request.equals(Pending.DONE)
-                || request.succeedsWithin(Math.max(0, deadline - System.nanoTime()));
-        return done ? null : request;
-    }
-
-    /// Returns when all disks have finished the request that [#succeedsSoon] started.
-    void awaitAll() {
-        try {
-            if (localPending != null) {
-                tryLocal(localPending::await);
-            }
-        } finally {
-            awaitPeers();
-        }
-    }
-
     /// Returns whether the local disk rejected the request as unsupported, without changing anything.
     boolean refused() {
         return localFailure != null && localFailure.kind() == Kind.UNSUPPORTED;
@@ -155,6 +120,11 @@ final class ReplicatedRequest {
     /// Returns whether no disk has failed the request.
     boolean succeeded() {
         return localFailure == null && peerFailure == null;
+    }
+
+    /// Returns whether the request has succeeded on all disks, and every peer had the earlier writes when it began.
+    boolean coversPeers() {
+        return succeeded() && hasPeers() && peersHadRecentWrites;
     }
 
     /// Returns whether the request went to any peer.
@@ -221,6 +191,7 @@ final class ReplicatedRequest {
         for (AttachedPeer peer : peers) {
             Part part = new Part(peer);
             parts.add(part);
+            peersHadRecentWrites &= peer.hasRecentWrites;
             try {
                 part.pending = onPeer.begin(peer.gate);
             } catch (BlockException e) {

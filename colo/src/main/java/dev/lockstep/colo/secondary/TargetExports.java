@@ -70,8 +70,8 @@ public final class TargetExports implements Exports {
     }
 
     @Override
-    public Scheduling scheduling(Export export) {
-        return current.indexOf(export) == 0 ? Scheduling.DEDICATED_LOOP : Scheduling.FLUSH_THREAD;
+    public boolean isReplica(Export export) {
+        return current.indexOf(export) == 0;
     }
 
     /// Returns nothing: the name of a session is a secret of the two nodes.

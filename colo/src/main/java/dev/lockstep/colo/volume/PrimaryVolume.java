@@ -356,7 +356,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
         @Override
         public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-            run(() -> child.write(offset, source, flags));
+            change(flags, () -> child.write(offset, source, flags));
         }
 
         /// An event loop cannot wait for a role change, so a failure is left to the blocking call.
@@ -373,7 +373,7 @@ public final class PrimaryVolume implements Route, AutoCloseable {
 
         @Override
         public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-            run(() -> child.zero(offset, length, flags));
+            change(flags, () -> child.zero(offset, length, flags));
         }
 
         @Override
@@ -392,6 +392,13 @@ public final class PrimaryVolume implements Route, AutoCloseable {
             List<Extent> extents = new ArrayList<>();
             run(() -> extents.addAll(child.extents(offset, length)));
             return extents;
+        }
+
+        private void change(Set<WriteFlag> flags, Request request) throws BlockException {
+            run(request);
+            if (flags.contains(WriteFlag.FUA)) {
+                awaitLossRecorded();
+            }
         }
 
         private void run(Request request) throws BlockException {

@@ -76,13 +76,14 @@ public final class SharedServer {
             return false;
         }
 
-        /// The loop of a server for one volume may wait for the disk already.
         @Override
-        public Scheduling scheduling(Export export) {
-            Exports volume = volumes.get(key(export.name()));
-            return !exclusive && volume != null && volume.scheduling(export) == Scheduling.DEDICATED_LOOP
-                    ? Scheduling.DEDICATED_LOOP
-                    : Scheduling.FLUSH_THREAD;
+        public boolean isReplicated() {
+            return true;
+        }
+
+        @Override
+        public boolean isReplica(Export export) {
+            return volumes.getOrDefault(key(export.name()), others).isReplica(export);
         }
 
         @Override

@@ -22,6 +22,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
 import java.util.function.LongSupplier;
@@ -66,7 +67,8 @@ public final class Volume implements AutoCloseable {
     /// What the connections of this host to one disk share.
     ///
     /// @param writeOrder orders their overlapping writes
-    record SharedDisk(RangeLock writeOrder, UnflushedWrites unflushed) {}
+    /// @param furtherWrites the counter that their [CommitPattern]s share
+    record SharedDisk(RangeLock writeOrder, UnflushedWrites unflushed, AtomicLong furtherWrites) {}
 
     private final LongSupplier timeoutNanos;
     private final ClientServer server;
@@ -357,7 +359,9 @@ public final class Volume implements AutoCloseable {
 
     SharedDisk sharedDisk(String disk) {
         return sharedDisks.computeIfAbsent(
-                disk, _ -> new SharedDisk(new RangeLock(), new UnflushedWrites(UnflushedWrites.Unverifiable.LOST)));
+                disk,
+                _ -> new SharedDisk(
+                        new RangeLock(), new UnflushedWrites(UnflushedWrites.Unverifiable.LOST), new AtomicLong()));
     }
 
     /// Returns the binding if it leads to this host's disks; otherwise null.

@@ -25,6 +25,7 @@ final class VolumeClient implements BlockDevice {
     private final VolumeDisk.Description described;
     private final RangeLock writeOrder;
     private final UnflushedWrites unflushed;
+    private final CommitPattern commits;
     private final long openedNanos = System.nanoTime();
 
     /// The number of the first route that this connection could use.
@@ -46,6 +47,7 @@ final class VolumeClient implements BlockDevice {
         Volume.SharedDisk shared = volume.sharedDisk(described.name());
         writeOrder = shared.writeOrder();
         unflushed = shared.unflushed();
+        commits = new CommitPattern(shared.furtherWrites());
         firstRoute = volume.routeNumber();
     }
 
@@ -194,16 +196,26 @@ final class VolumeClient implements BlockDevice {
     public void flush() throws BlockException {
         execute(false, (device, route) -> {
             long covered = unflushed.beginFlush();
-            device.flush();
+            // A flush also covers the writes of the host's other connections.
+            if (!commits.beginFlush(route) || !unflushed.isEmpty()) {
+                device.flush();
+                commits.flushed(route);
+            }
             return unflushed.completeFlush(covered, route);
         });
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        boolean isCommit = !flags.contains(WriteFlag.FUA) && commits.beginWrite();
+        Set<WriteFlag> sent = isCommit ? WriteFlag.DURABLE : flags;
+        long route = volume.routeNumber();
         change(
-                new Write(offset, source.remaining(), source, flags.contains(WriteFlag.FUA)),
-                device -> device.write(offset, source.duplicate(), flags));
+                new Write(offset, source.remaining(), source, sent.contains(WriteFlag.FUA)),
+                device -> device.write(offset, source.duplicate(), sent));
+        if (isCommit) {
+            commits.madeDurable(route);
+        }
         source.position(source.limit());
     }
 
@@ -212,7 +224,10 @@ final class VolumeClient implements BlockDevice {
         Volume.Binding local = inlineBinding();
         ClientGroup member = group.get();
         BlockDevice device = local == null || member == null ? null : member.openWriter(local.route(), disk);
-        if (local == null || device == null || !volume.throttle().admitsNow(true)) {
+        if (local == null
+                || device == null
+                || commits.expectsFlush()
+                || !volume.throttle().admitsNow(true)) {
             return false;
         }
         try (RangeLock.Hold hold = writeOrder.tryExclusive(offset, source.remaining())) {
@@ -224,6 +239,7 @@ final class VolumeClient implements BlockDevice {
             if (!unflushed.complete(write, unflushed.begin(write), local.number())) {
                 return false;
             }
+            boolean _ = commits.beginWrite();
             volume.throttle().charge(true, source.remaining());
             source.position(source.limit());
             return true;
@@ -232,6 +248,7 @@ final class VolumeClient implements BlockDevice {
 
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        boolean _ = !flags.contains(WriteFlag.FUA) && commits.beginWrite();
         change(
                 new Write(offset, length, null, flags.contains(WriteFlag.FUA)),
                 device -> device.zero(offset, length, flags));
@@ -239,6 +256,7 @@ final class VolumeClient implements BlockDevice {
 
     @Override
     public void discard(long offset, long length) throws BlockException {
+        boolean _ = commits.beginWrite();
         change(new Write(offset, length, null, false), device -> device.discard(offset, length));
     }
 
@@ -246,6 +264,7 @@ final class VolumeClient implements BlockDevice {
         try {
             volume.execute(this, write, request);
         } catch (BlockException e) {
+            commits.reset();
             repeat(write, request, e);
         }
     }

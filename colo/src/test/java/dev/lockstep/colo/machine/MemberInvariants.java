@@ -237,21 +237,27 @@ final class MemberInvariants {
                 .ifPresent(record -> require(copies.containsAll(record.inSync()), SET_HAS_WRITES));
         host.up().membership().ifPresent(it -> require(minimumOverridden || copies.size() >= it.minimum(), MINIMUM));
         if (request.block == MemberWorkload.FLUSH) {
-            long stamp = world.hosts.stream()
-                    .mapToLong(it -> it.isUp() ? it.up().stamp : it.storedStamp)
-                    .max()
-                    .orElseThrow();
             for (AcknowledgedWrite write : writes) {
                 if (!write.flushed && write.acknowledged < request.issued && holds(host, write.request)) {
-                    write.flushed = true;
-                    write.stamp = stamp;
+                    markFlushed(write);
                 }
             }
         } else {
             writes.add(
                     new AcknowledgedWrite(request, host.up().durableIdentity().orElseThrow(), world.id()));
             lastIssued = Math.max(lastIssued, request.issued);
+            if (request.durable) {
+                markFlushed(writes.getLast());
+            }
         }
+    }
+
+    private void markFlushed(AcknowledgedWrite write) {
+        write.flushed = true;
+        write.stamp = world.hosts.stream()
+                .mapToLong(it -> it.isUp() ? it.up().stamp : it.storedStamp)
+                .max()
+                .orElseThrow();
     }
 
     private void serves(MemberHost host, long issued) {

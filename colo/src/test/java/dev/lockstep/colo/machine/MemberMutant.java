@@ -56,6 +56,21 @@ enum MemberMutant implements Mutation {
                     : node.acknowledgement();
         }
     },
+    IGNORES_FUA_ON_A_SECONDARY(MemberInvariants.KEEPS_FLUSHED, MemberInvariants.NO_OVERWRITE) {
+        @Override
+        public boolean syncDurableWrite(Host host) {
+            return host.is(Role.SECONDARY) || host.drive.flush();
+        }
+    },
+
+    IGNORES_THE_FAILED_SYNC_OF_A_DURABLE_WRITE(MemberInvariants.KEEPS_FLUSHED, MemberInvariants.NO_OVERWRITE) {
+        @Override
+        public boolean syncDurableWrite(Host host) {
+            boolean _ = host.flushImage();
+            return true;
+        }
+    },
+
     IGNORES_THE_MINIMUM(MemberInvariants.MINIMUM) {
         @Override
         public Step after(NodeState before, Step step) {

@@ -103,7 +103,10 @@ final class MemberScheduler {
         } else if (roll < 700) {
             world.workload.transfer();
         } else if (roll < 750) {
-            world.workload.write(anyPrimary(), world.random.nextInt(world.chance(90) ? hotBlocks : Host.BLOCKS));
+            world.workload.write(
+                    anyPrimary(),
+                    world.random.nextInt(world.chance(90) ? hotBlocks : Host.BLOCKS),
+                    /* durable= */ roll < 715);
         } else if (roll < 765) {
             world.workload.flush(anyPrimary());
         } else if (roll < 785) {

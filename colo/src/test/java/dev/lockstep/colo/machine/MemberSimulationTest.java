@@ -378,7 +378,7 @@ class MemberSimulationTest {
     private static MemberHost survive(MemberWorld world, MemberFault fault) {
         MemberHost primary = world.primary().orElseThrow();
         for (int move = world.random.nextInt(12); move > 0; move--) {
-            world.workload.write(primary, world.random.nextInt(IDLE_BLOCK));
+            world.workload.write(primary, world.random.nextInt(IDLE_BLOCK), /* durable= */ move % 4 == 0);
             world.workload.advance(primary);
             world.workload.transfer();
         }

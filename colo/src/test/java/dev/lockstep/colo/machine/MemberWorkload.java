@@ -30,6 +30,15 @@ final class MemberWorkload {
         final Map<SimulatedSession, Outcome> remote = new HashMap<>();
         boolean local;
 
+        /// Whether the request is a write with FUA, which each disk follows with a sync.
+        boolean durable;
+
+        /// Whether the primary's cache has such a write.
+        boolean cached;
+
+        /// Whether the primary's sync of such a write has failed.
+        boolean failed;
+
         Request(int block, int value, long issued) {
             this.block = block;
             this.value = value;
@@ -108,10 +117,14 @@ final class MemberWorkload {
     }
 
     void write(MemberHost host, int block) {
+        write(host, block, /* durable= */ false);
+    }
+
+    void write(MemberHost host, int block, boolean durable) {
         if (host.admitsWrites() && !host.isBusy(block) && !isClosed(host)) {
             int value = world.value();
             world.reverts.writes(host, value);
-            var _ = issueWrite(host, block, value);
+            issueWrite(host, block, value).durable = durable;
         }
     }
 
@@ -148,7 +161,10 @@ final class MemberWorkload {
     }
 
     private static String describe(Request request) {
-        return request.block == FLUSH ? "a flush" : "the write of %d to %d".formatted(request.value, request.block);
+        return request.block == FLUSH
+                ? "a flush"
+                : "the %s of %d to %d"
+                        .formatted(request.durable ? "durable write" : "write", request.value, request.block);
     }
 
     private void send(SimulatedSession session, Request request) {
@@ -201,6 +217,9 @@ final class MemberWorkload {
         if (request.isInFlight() || request.isResync()) {
             return false;
         }
+        if (request.failed || (request.durable && !host.up().isLossRecorded())) {
+            return host.requests.remove(request);
+        }
         if (rule.holds()) {
             // A held request may time out.
             return !world.faultFree && world.chance(5) && host.requests.remove(request);
@@ -236,13 +255,29 @@ final class MemberWorkload {
         if (host.drive.hangs()) {
             return false;
         }
+        if (request.cached) {
+            request.local = true;
+            request.failed = !sync(host, MemberProbe.DURABLE_WRITE_FAILED_ON_THE_PRIMARY);
+            return true;
+        }
         request.local = request.block == FLUSH ? host.drive.flush() : host.drive.acceptsWrite();
         if (request.block == FLUSH && !request.local) {
             host.requests.remove(request);
         } else if (request.block != FLUSH && request.local) {
             host.write(request.block, request.value);
+            request.cached = request.durable;
+            request.local = !request.durable;
         }
-        return request.local;
+        return request.local || request.cached;
+    }
+
+    /// Syncs a disk after a durable write, and returns whether the write succeeds.
+    private boolean sync(MemberHost host, MemberProbe failure) {
+        if (world.mutation.syncDurableWrite(host)) {
+            return true;
+        }
+        world.reach(failure);
+        return false;
     }
 
     private boolean deliver(Transfer transfer) {
@@ -271,6 +306,10 @@ final class MemberWorkload {
                 member.journal.save(request.block);
             }
             member.writePastJournal(request.block, request.value);
+        }
+        if (request.durable && !sync(member, MemberProbe.DURABLE_WRITE_FAILED_ON_A_SECONDARY)) {
+            session.failAndReport("the member's sync failed");
+            return true;
         }
         request.remote.replace(session, Outcome.PENDING, Outcome.DONE);
         if (request.isResync()) {

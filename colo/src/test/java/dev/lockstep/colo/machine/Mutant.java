@@ -21,6 +21,13 @@ enum Mutant implements Mutation {
             return node.state() == State.RUNNING ? Acknowledgement.LOCAL_ONLY : node.acknowledgement();
         }
     },
+    IGNORES_FUA_ON_THE_SECONDARY {
+        @Override
+        public boolean syncDurableWrite(Host host) {
+            return host.is(Role.SECONDARY) || host.drive.flush();
+        }
+    },
+
     DOES_NOT_FENCE {
         @Override
         public boolean fences() {

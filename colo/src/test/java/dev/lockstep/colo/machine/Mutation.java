@@ -130,6 +130,11 @@ interface Mutation {
         return true;
     }
 
+    /// Syncs a disk after a write with FUA, and returns whether the write succeeds.
+    default boolean syncDurableWrite(Host host) {
+        return host.drive.flush();
+    }
+
     /// Whether a revert ends with a flush.
     default boolean flushesReverts() {
         return true;

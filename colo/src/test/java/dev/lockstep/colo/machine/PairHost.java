@@ -27,6 +27,15 @@ final class PairHost extends Host {
         boolean local;
         Remote remote;
 
+        /// Whether the write has FUA, so that each disk follows it with a sync.
+        boolean durable;
+
+        /// Whether the primary's sync has failed.
+        boolean failed;
+
+        /// Whether the peer was in sync when the write began.
+        boolean peerWasInSync;
+
         Write(int block, int value, boolean copy, Remote remote) {
             this.block = block;
             this.value = value;

@@ -25,6 +25,8 @@ record PairWorkload(PairWorld world, PairRuntime runtime) {
         Nonce session = host.remote;
         host.marked[block] |= !copy && world.mutation.marks();
         Write write = new Write(block, value, copy, session == null ? Write.Remote.NONE : Write.Remote.PENDING);
+        write.durable = !copy && value % 4 == 0;
+        write.peerWasInSync = host.peerInSync;
         host.writes.add(write);
         world.trace(() -> host.name + (copy ? " copies " : " writes ") + value + " to " + block);
         if (session != null) {
@@ -42,13 +44,20 @@ record PairWorkload(PairWorld world, PairRuntime runtime) {
         if (!write.local) {
             if (host.drive.acceptsWrite()) {
                 host.applyLocally(write);
+                write.failed = write.durable && !world.mutation.syncDurableWrite(host);
             }
             return;
         }
         if (write.copy) {
             return;
         }
-        host.outOfSync[write.block] |= write.remote != Write.Remote.PENDING;
+        boolean isOnBothDrives =
+                write.durable && !write.failed && write.peerWasInSync && write.remote == Write.Remote.DONE;
+        host.outOfSync[write.block] |= write.remote != Write.Remote.PENDING && !isOnBothDrives;
+        if (write.failed && write.remote != Write.Remote.PENDING) {
+            host.writes.remove(write);
+            return;
+        }
         Acknowledgement rule = world.mutation.rule(host.up());
         // The resync copies the writes that the peer has missed.
         boolean allowed = !rule.holds()

@@ -222,8 +222,11 @@ final class PairWorld extends World<PairHost> {
             sent.add(write);
             return;
         }
-        if (admitted && to.drive.acceptsWrite()) {
+        boolean written = admitted && to.drive.acceptsWrite();
+        if (written) {
             to.applyAsTarget(write.write().block, write.write().value);
+        }
+        if (written && (!write.write().durable || mutation.syncDurableWrite(to))) {
             if (to.saving && to.bufferUse().filling() && chance(20)) {
                 post(to, new Event.Filling());
             }

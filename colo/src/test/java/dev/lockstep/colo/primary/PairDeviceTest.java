@@ -146,6 +146,64 @@ class PairDeviceTest {
     }
 
     @Test
+    void a_durable_write_is_out_of_sync_unless_a_peer_in_sync_has_it() throws BlockException {
+        long cluster = OutOfSyncTracker.CLUSTER_BYTES;
+        guest.write(0, bytes(512, 1), WriteFlag.DURABLE);
+        AttachedPeer peer = Peers.attach(pair, far);
+        guest.write(cluster, bytes(512, 2), WriteFlag.DURABLE);
+        assertEquals(2 * cluster, pair.outOfSync().bytes());
+
+        pair.setInSync(peer, true);
+        guest.write(2 * cluster, bytes(512, 3), WriteFlag.DURABLE);
+        guest.zero(3 * cluster, 512, WriteFlag.DURABLE);
+        assertEquals(2 * cluster, pair.outOfSync().bytes());
+    }
+
+    @Test
+    void a_read_waits_for_a_write_until_the_peer_has_it() throws BlockException {
+        FaultDevice slow = new FaultDevice(new Gate(far));
+        Peers.attachInSync(pair, slow);
+        FaultDevice.Rule hold = slow.add(Fault.hold());
+        assertFalse(pair.writeNow(0, bytes(512, 1)));
+        Request write = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.NONE));
+        await().until(() -> hold.hits() == 1);
+        Request read = waitingRead(1);
+
+        hold.remove();
+
+        write.succeeds();
+        read.succeeds();
+        assertSame();
+    }
+
+    @Test
+    void a_read_waits_for_a_durable_write_that_the_peer_failed_until_the_node_continues_alone() throws BlockException {
+        Peers.attachInSync(pair, new FaultDevice(new Gate(far), Fault.error(BlockException.Kind.IO)));
+        Request write = new Request(() -> guest.write(0, bytes(512, 1), WriteFlag.DURABLE));
+        await().until(() -> notifications.peerFailures.size() == 1);
+        Request read = waitingRead(1);
+
+        pair.permit(Acknowledgement.LOCAL_ONLY);
+
+        write.succeeds();
+        read.succeeds();
+        assertEquals(OutOfSyncTracker.CLUSTER_BYTES, pair.outOfSync().bytes());
+    }
+
+    private Request waitingRead(int expected) throws BlockException {
+        ByteBuffer found = ByteBuffer.allocate(512);
+        assertFalse(pair.readNow(0, found));
+        Request read = new Request(() -> {
+            guest.read(0, found);
+            if (found.get(0) != expected) {
+                throw new IllegalStateException("read " + found.get(0));
+            }
+        });
+        read.assertStillPending();
+        return read;
+    }
+
+    @Test
     void both_disks_flush_at_the_same_time() {
         FaultDevice slow = new FaultDevice(new Gate(near));
         PairDevice device = Peers.device(slow, notifications);

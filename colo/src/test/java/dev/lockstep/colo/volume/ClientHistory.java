@@ -112,6 +112,10 @@ final class ClientHistory {
             return true;
         }
 
+        boolean commit(int block) {
+            return write(block, false) && flush();
+        }
+
         private synchronized void add(Access access, boolean isDurable) {
             accesses.add(access);
             if (isDurable) {

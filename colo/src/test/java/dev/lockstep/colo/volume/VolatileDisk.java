@@ -29,6 +29,8 @@ final class VolatileDisk {
 
     private boolean writeBackFails;
     private boolean unreadable;
+    private Kind writeBackError = Kind.IO;
+    private int syncs;
 
     VolatileDisk(Path file, int bytes) throws IOException {
         this.file = Files.write(file, new byte[bytes]);
@@ -62,6 +64,20 @@ final class VolatileDisk {
     synchronized void setWriteBackFails(boolean fails) {
         writeBackFails = fails;
         unreadable &= fails;
+    }
+
+    synchronized void setWriteBackError(Kind kind) {
+        writeBackError = kind;
+    }
+
+    /// Returns the number of successful flushes.
+    synchronized int syncs() {
+        return syncs;
+    }
+
+    /// Runs a task while all requests to the disk wait.
+    synchronized void holdDuring(Runnable task) {
+        task.run();
     }
 
     /// Returns the device through which a node uses the image.
@@ -152,8 +168,9 @@ final class VolatileDisk {
                                 WriteFlag.NONE);
                     }
                     flushed.clear();
-                    throw new BlockException(Kind.IO, file + ": the write-back has failed");
+                    throw new BlockException(writeBackError, file + ": the write-back has failed");
                 }
+                syncs++;
                 flushed.clear();
             }
         }

@@ -5,21 +5,25 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.volume.ClientHistory.Connection;
 import dev.lockstep.colo.volume.ClientHistory.Rule;
 import dev.lockstep.colo.volume.ClientHistory.Violation;
 import dev.lockstep.colo.volume.Cluster.Protocol;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Random;
 import java.util.Set;
@@ -27,15 +31,18 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.UnaryOperator;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Runs the clients of real volumes through faults, and checks their [ClientHistory].
@@ -139,6 +146,63 @@ class VolumeFaultsTest {
         run(Fault.SOLE_WRITE_BACK_FAILS, false);
         assertTrue(failed.contains(owner));
         assertEquals(Optional.empty(), history.violation());
+    }
+
+    @Test
+    void a_commit_is_one_request_to_each_peer_and_survives_a_power_cut() throws Exception {
+        for (String host : List.of("a", "b", "c")) {
+            Connection owner = moveOwner(host);
+            establishCommitPattern(owner);
+            List<VolatileDisk> peers =
+                    cluster.others("a").stream().map(cluster::disk).toList();
+            Map<VolatileDisk, Integer> before = peers.stream().collect(Collectors.toMap(it -> it, VolatileDisk::syncs));
+            FutureTask<Boolean> write = new FutureTask<>(() -> owner.write(BUSY_BLOCKS, false));
+            // A second request would follow the end of the primary's own write.
+            cluster.disk("a").holdDuring(() -> {
+                threads.execute(write);
+                Cluster.until(() -> peers.stream().allMatch(it -> it.syncs() > before.getOrDefault(it, 0)));
+                assertFalse(write.isDone());
+            });
+            assertTrue(write.get());
+            // A flush that reached the peer would wait for its disk.
+            peers.getFirst().holdDuring(() -> {
+                assertTrue(owner.flush());
+                assertEquals(State.RUNNING, cluster.node("a").status().state());
+            });
+        }
+        // A secondary flushes its disk when it loses its primary, so the primary is the last to fail.
+        cutPower(cluster.nodes().reversed());
+        cluster.awaitServing();
+        assertTrue(writers.getLast().read(BUSY_BLOCKS));
+        assertEquals(Optional.empty(), history.violation());
+    }
+
+    @ParameterizedTest
+    @CsvSource({"a, IO", "a, NO_SPACE", "b, NO_SPACE"})
+    void a_committing_client_does_not_notice_a_failed_sync_on_one_node(String host, Kind error) throws Exception {
+        Connection owner = moveOwner("c");
+        Connection other = addWriter("c");
+        establishCommitPattern(owner);
+        assertTrue(other.flush() && other.write(BUSY_BLOCKS, false));
+        cluster.disk(host).setWriteBackError(error);
+        cluster.disk(host).setWriteBackFails(true);
+
+        assertTrue(owner.commit(1));
+
+        cluster.awaitDiskFailed(host, true);
+        cluster.disk(host).setWriteBackFails(false);
+        cluster.awaitRunning();
+        audit();
+        assertEquals(Set.of(), failed);
+        assertEquals(Optional.empty(), history.violation());
+        assertEquals(
+                -1, Files.mismatch(cluster.disk("a").file(), cluster.disk("b").file()));
+    }
+
+    private void establishCommitPattern(Connection owner) {
+        for (int commit = 0; commit <= CommitPattern.COMMITS_MIN; commit++) {
+            assertTrue(owner.commit(commit), log::toString);
+        }
     }
 
     /// Lets a client write, and cuts the power of two nodes while the third, which keeps the writes, does not respond.
@@ -317,8 +381,13 @@ class VolumeFaultsTest {
         // Frequent flushes would leave nothing to lose.
         int flushPercent = random.nextBoolean() ? 0 : 5;
         List<Future<?>> clients = new ArrayList<>();
+        boolean commits = random.nextInt(3) == 0;
         for (Connection connection : connections()) {
-            boolean writes = writers.contains(connection);
+            if (commits && connection.equals(owner)) {
+                clients.add(startCommitting(owner));
+                continue;
+            }
+            boolean writes = writers.contains(connection) && !(commits && connection.host.equals(owner.host));
             for (int thread = 0; thread < (connection.equals(owner) ? 3 : 1); thread++) {
                 Random own = new Random(random.nextLong());
                 clients.add(threads.submit(() -> {
@@ -330,6 +399,21 @@ class VolumeFaultsTest {
             }
         }
         return clients;
+    }
+
+    /// Lets the owner flush after each write, so that its writes are sent with FUA.
+    private Future<?> startCommitting(Connection owner) {
+        log.add("the owner commits");
+        establishCommitPattern(owner);
+        Random own = new Random(random.nextLong());
+        return threads.submit(() -> {
+            while (busy && !failed.contains(owner)) {
+                if (owner.write(own.nextInt(BUSY_BLOCKS), false) && !owner.flush()) {
+                    failed.add(owner);
+                }
+                LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(own.nextInt(10)));
+            }
+        });
     }
 
     private void request(Connection connection, boolean writes, int flushPercent, Random own) {

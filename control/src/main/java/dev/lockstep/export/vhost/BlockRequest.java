@@ -22,8 +22,8 @@ import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/// One virtio-blk request. The queue's thread calls [#advance] until the request is complete; in between, a virtual
-/// thread calls [#runBlockingStep]. Data moves in steps of at most 1 MiB, so a request may have any size.
+/// One virtio-blk request. The queue's loop calls [#advance] until the request is complete; in between,
+/// [#runBlockingStep] runs outside it. Data moves in steps of at most 1 MiB, so a request may have any size.
 final class BlockRequest {
     private static final int HEADER_BYTES = 16;
 
@@ -163,6 +163,10 @@ final class BlockRequest {
     /// Returns the number of bytes that the request covers.
     long length() {
         return length;
+    }
+
+    boolean isRead() {
+        return type == T_IN;
     }
 
     /// Returns the memory that the blocking step holds, in bytes.

@@ -3,15 +3,18 @@ package dev.lockstep.export.vhost;
 import dev.lockstep.export.Spinner;
 import dev.lockstep.export.TransferBuffers;
 import dev.lockstep.unix.Descriptor;
+import dev.lockstep.unix.LoopThreads;
+import dev.lockstep.unix.LoopThreads.Turn;
 import java.io.IOException;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicLong;
 
-/// The thread of a running queue. It takes requests from the ring, runs what it can without blocking, and publishes
-/// the results.
+/// The event loop of a running queue. It takes requests from the ring, runs what it can without blocking, and publishes
+/// the results. A lone write or flush blocks on one of its [LoopThreads], and other requests on virtual threads.
 final class QueueWorker {
-    /// The most requests of one queue that are on virtual threads.
+    /// The most requests of one queue that are in a blocking step.
     private static final int BLOCKED_MAX = 256;
 
     /// An interrupt is sent after this many requests or bytes, so that the guest refills the ring meanwhile.
@@ -36,7 +39,8 @@ final class QueueWorker {
     private final BlockRequest.Context context;
     private final Descriptor kick;
     private final Descriptor wakeUp;
-    private final Thread thread;
+    private final LoopThreads threads;
+    private final Semaphore ended = new Semaphore(0);
 
     /// The memory that the blocked requests of all queues hold, in bytes.
     private final AtomicLong heldBytes;
@@ -47,12 +51,15 @@ final class QueueWorker {
     private volatile boolean stopping;
     private volatile boolean sleeping;
 
-    // The remaining fields belong to the thread.
+    // The remaining fields belong to the leader.
 
     private final Spinner spinner = new Spinner();
 
-    /// The number of requests that are on virtual threads or in `returned`.
+    /// The number of requests that are in a blocking step or in `returned`.
     private int blocked;
+
+    /// Whether one of them is a job of `threads`.
+    private boolean hasJob;
 
     /// Whether the ring is malformed, so that no further request is taken.
     private boolean malformed;
@@ -60,7 +67,7 @@ final class QueueWorker {
     /// Whether guest memory is inaccessible, so that no request can be completed.
     private boolean failed;
 
-    /// Starts the thread.
+    /// Starts the loop.
     ///
     /// @param kick the guest's notifications; it stays open until [#stop] has returned
     QueueWorker(
@@ -77,45 +84,47 @@ final class QueueWorker {
         this.kick = kick;
         this.heldBytes = heldBytes;
         wakeUp = Descriptor.eventFd();
-        thread = Thread.ofPlatform().name(name).daemon().unstarted(this::run);
-        thread.start();
+        try {
+            threads = new LoopThreads(
+                    this::turn,
+                    kick.number(),
+                    Thread.ofPlatform().name(name).daemon().factory());
+        } catch (IOException e) {
+            wakeUp.close();
+            throw e;
+        }
+        // An interrupt may have been lost while the queue was not running.
+        owner.interrupt();
+        threads.start();
     }
 
     /// Waits until the requests that were taken have ended, and returns the index of the next one.
     int stop() {
         stopping = true;
-        wakeUp.signal();
-        boolean interrupted = false;
-        while (thread.isAlive()) {
-            try {
-                thread.join();
-            } catch (InterruptedException _) {
-                // The caller is about to unmap the memory that the thread uses.
-                interrupted = true;
-            }
-        }
-        if (interrupted) {
-            Thread.currentThread().interrupt();
-        }
+        wake();
+        // The caller is about to unmap the memory that the loop uses.
+        ended.acquireUninterruptibly();
         wakeUp.close();
         return ring.base();
     }
 
-    private void run() {
-        // An interrupt may have been lost while the queue was not running.
-        owner.interrupt();
-        do {
-            try {
-                serve();
-            } catch (ProtocolViolation e) {
-                fail(String.valueOf(e.getMessage()));
-            } catch (InternalError _) {
-                fail("the front end has truncated its memory");
-            } catch (RuntimeException | OutOfMemoryError e) {
-                fail(e.toString());
-                thread.getUncaughtExceptionHandler().uncaughtException(thread, e);
-            }
-        } while (blocked > 0);
+    private void wake() {
+        wakeUp.signal();
+        threads.wake();
+    }
+
+    private Turn turn(boolean maySleep) {
+        try {
+            return serve(maySleep);
+        } catch (ProtocolViolation e) {
+            fail(String.valueOf(e.getMessage()));
+        } catch (InternalError _) {
+            fail("the front end has truncated its memory");
+        } catch (RuntimeException | Error e) {
+            fail(e.toString());
+            Thread.currentThread().getUncaughtExceptionHandler().uncaughtException(Thread.currentThread(), e);
+        }
+        return Turn.BUSY;
     }
 
     private void fail(String reason) {
@@ -123,17 +132,41 @@ final class QueueWorker {
         owner.reportFault(reason);
     }
 
-    private void serve() throws ProtocolViolation {
-        while (blocked > 0 || isTaking()) {
-            if (serveBatch()) {
-                spinner.foundWork();
-            } else if (!spinner.keepsPolling() || blocked > 0) {
-                sleep();
-            }
+    private Turn serve(boolean maySleep) throws ProtocolViolation {
+        boolean _ = threads.finishJobs();
+        if (sleeping) {
+            endSleep(kick.isReadable());
         }
-        if (usesRing()) {
-            // The next back end may rely on a notification.
-            ring.enableKicks();
+        if (blocked == 0 && !isTaking()) {
+            if (usesRing()) {
+                // The next back end may rely on a notification.
+                ring.enableKicks();
+            }
+            ended.release();
+            return Turn.ENDED;
+        }
+        if (serveBatch()) {
+            spinner.foundWork();
+            return hasJob && prepareSleep() ? Turn.IDLE : Turn.BUSY;
+        }
+        if ((spinner.keepsPolling() && blocked == 0) || !prepareSleep()) {
+            return Turn.BUSY;
+        }
+        if (maySleep) {
+            endSleep(kick.awaitReadable(wakeUp));
+            return Turn.BUSY;
+        }
+        return Turn.IDLE;
+    }
+
+    /// @param isKicked whether `kick` is readable. A read might block otherwise, because the front end shares its flags
+    private void endSleep(boolean isKicked) throws ProtocolViolation {
+        sleeping = false;
+        if (isKicked) {
+            kick.clear();
+        }
+        if (hasCapacity()) {
+            ring.disableKicks();
         }
     }
 
@@ -182,34 +215,39 @@ final class QueueWorker {
     }
 
     private void advance(BlockRequest request) throws ProtocolViolation {
-        if (request.advance(blocked > 0 || ring.hasRequest())) {
+        boolean isAlone = blocked == 0 && !ring.hasRequest();
+        if (request.advance(!isAlone)) {
             request.publish(ring);
             return;
         }
         blocked++;
         heldBytes.addAndGet(request.heldBytes());
+        if (isAlone
+                && !request.isRead()
+                && threads.offer(request::runBlockingStep, () -> {
+                    hasJob = false;
+                    returned.add(request);
+                })) {
+            hasJob = true;
+            return;
+        }
         Thread.startVirtualThread(() -> {
             request.runBlockingStep();
             returned.add(request);
             if (sleeping) {
-                wakeUp.signal();
+                wake();
             }
         });
     }
 
-    private void sleep() throws ProtocolViolation {
+    /// Enables notifications, and returns whether nothing has arrived meanwhile.
+    private boolean prepareSleep() throws ProtocolViolation {
         sleeping = true;
         boolean wantsRequests = hasCapacity();
         if (wantsRequests) {
             ring.enableKicks();
         }
         boolean waits = wantsRequests ? !ring.hasRequest() && (blocked > 0 || isTaking()) : blocked > 0;
-        if (waits && returned.isEmpty() && kick.awaitReadable(wakeUp)) {
-            kick.clear();
-        }
-        sleeping = false;
-        if (hasCapacity()) {
-            ring.disableKicks();
-        }
+        return waits && returned.isEmpty();
     }
 }

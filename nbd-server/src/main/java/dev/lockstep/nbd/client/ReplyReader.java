@@ -37,6 +37,9 @@ final class ReplyReader {
     /// Asks the reader thread to yield.
     private volatile boolean wanted;
 
+    /// Whether a waiter has read since the reader thread last checked.
+    private volatile boolean waiterHasRead;
+
     ReplyReader(
             NbdConnection connection, Incoming incoming, InFlight inFlight, boolean waitersRead, boolean hasTimeouts) {
         this.connection = connection;
@@ -58,7 +61,9 @@ final class ReplyReader {
 
     private void read() {
         while (!connection.isLost()) {
-            if (taken.compareAndSet(false, true)) {
+            boolean isNeeded = !waiterHasRead || inFlight.any(ClientRequest::isAwaited);
+            waiterHasRead = false;
+            if (isNeeded && taken.compareAndSet(false, true)) {
                 wanted = false;
                 readUntil(null, FOREVER);
             }
@@ -86,6 +91,7 @@ final class ReplyReader {
                 return false;
             }
         }
+        waiterHasRead = true;
         boolean interrupted = Thread.interrupted(); // An interrupted read would close the socket.
         readUntil(request, nanos);
         if (interrupted) {

@@ -207,6 +207,16 @@ public final class UnflushedWrites {
         }
     }
 
+    /// Whether every acknowledged write is durable.
+    public boolean isEmpty() {
+        lock.lock();
+        try {
+            return pieces.isEmpty() && unverifiable == 0;
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Notes a flush that is about to be sent, and returns what it covers, for [#completeFlush].
     public long beginFlush() {
         lock.lock();

@@ -13,21 +13,17 @@ import io.netty.handler.ssl.SslHandler;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.RejectedExecutionException;
 import javax.net.ssl.SSLException;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// One client connection, from accept until its socket is closed and its last request has completed.
-final class Connection implements Client, LoopAffinity.Handler {
+final class Connection implements Client {
     private static final Logger LOG = LoggerFactory.getLogger(Connection.class);
 
-    /// How long closing waits for a dedicated loop, which may be waiting for a hung disk.
-    private static final long DEDICATED_CLOSE_MILLIS = 200;
-
     private final NbdServer server;
-    private final LoopAffinity affinity;
+
     private final Channel channel;
     private final Receiver receiver = new Receiver();
     private final CountDownLatch end = new CountDownLatch(1);
@@ -40,11 +36,7 @@ final class Connection implements Client, LoopAffinity.Handler {
 
     private volatile Runnable detach = () -> {};
 
-    /// Whether the connection gets a dedicated loop while it is busy. Used on the event loop.
-    private boolean mayMove;
-
-    Connection(NbdServer server, Transport transport, Channel channel) {
-        affinity = new LoopAffinity(channel, transport, this);
+    Connection(NbdServer server, Channel channel) {
         this.server = server;
         this.channel = channel;
         channel.config().setRecvByteBufAllocator(receiver);
@@ -58,42 +50,12 @@ final class Connection implements Client, LoopAffinity.Handler {
     TransmissionHandler transmission(Negotiation.Transmission agreed) {
         Exports.Attachment attachment = server.exports().attach(agreed.export(), this::close);
         detach = attachment.detach();
-        Exports.Scheduling scheduling = server.exports().scheduling(agreed.export());
-        mayMove = scheduling == Exports.Scheduling.DEDICATED_LOOP;
         TransmissionHandler handler =
                 new TransmissionHandler(this, channel, agreed, attachment.root(), server.heldBytes(), server.faults());
-        if (scheduling != Exports.Scheduling.VIRTUAL_THREADS) {
-            handler.useFlushThread();
+        if (server.exports().isReplica(agreed.export())) {
+            handler.serveReplica();
         }
         return handler;
-    }
-
-    @Override
-    public void requestReceived() {
-        if (mayMove) {
-            affinity.countRequest();
-        }
-    }
-
-    @Override
-    public void pause(Runnable paused) {
-        channel.pipeline().get(TransmissionHandler.class).pause(paused);
-    }
-
-    @Override
-    public void resume() {
-        TransmissionHandler paused = channel.pipeline().get(TransmissionHandler.class);
-        if (paused == null || !channel.isOpen()) {
-            // Netty notifies no handler of a channel that closes between two loops.
-            ended();
-            return;
-        }
-        TransmissionHandler next = paused.successor();
-        if (channel.pipeline().get(SslHandler.class) == null) {
-            receiver.use(next);
-        }
-        channel.pipeline().replace(paused, null, next);
-        next.takeTurn();
     }
 
     @Nullable
@@ -148,7 +110,7 @@ final class Connection implements Client, LoopAffinity.Handler {
 
     /// Completes and answers the requests in flight, then closes. Thread-safe.
     void finish() {
-        affinity.execute(() -> channel.pipeline().fireUserEventTriggered(Finish.INSTANCE));
+        channel.pipeline().fireUserEventTriggered(Finish.INSTANCE);
     }
 
     @Override
@@ -169,24 +131,16 @@ final class Connection implements Client, LoopAffinity.Handler {
 
     /// Closes immediately; requests in flight get no reply. Thread-safe.
     void close() {
-        try {
-            affinity.execute(channel::close);
-        } catch (RejectedExecutionException _) {
-            // A loop closes its channels when it ends.
-        }
+        channel.close();
     }
 
-    /// Waits for [#close], but only briefly on a dedicated loop.
+    /// Waits for [#close].
     void awaitClosed() {
-        if (affinity.isDedicated()) {
-            boolean _ = channel.closeFuture().awaitUninterruptibly(DEDICATED_CLOSE_MILLIS);
-        } else {
-            channel.closeFuture().awaitUninterruptibly();
-        }
+        channel.closeFuture().awaitUninterruptibly();
     }
 
-    EventLoop handshakeLoop() {
-        return affinity.sharedLoop();
+    EventLoop loop() {
+        return channel.eventLoop();
     }
 
     @Override
@@ -197,7 +151,7 @@ final class Connection implements Client, LoopAffinity.Handler {
     @Override
     public void ended() {
         if (end.getCount() > 0) {
-            affinity.release();
+
             detach.run();
             end.countDown();
             server.ended(this, isOrderly);

@@ -90,7 +90,7 @@ public final class NbdServer implements AutoCloseable {
     private NbdServer(Exports exports, ServerOptions options) {
         this.exports = exports;
         this.options = options;
-        this.transport = new Transport(options);
+        this.transport = new Transport(options, exports.isReplicated());
     }
 
     /// Starts a server with the default options and no listener.
@@ -263,7 +263,7 @@ public final class NbdServer implements AutoCloseable {
     private List<Connection> disconnectClientsOf(Predicate<Export> unwanted) throws InterruptedException {
         // A handshake that is just opening such an export has recorded it when its loop runs the next task.
         for (EventLoop loop :
-                connections.stream().map(Connection::handshakeLoop).distinct().toList()) {
+                connections.stream().map(Connection::loop).distinct().toList()) {
             loop.submit(() -> {}).await();
         }
         List<Connection> closed = new ArrayList<>();
@@ -468,7 +468,7 @@ public final class NbdServer implements AutoCloseable {
     private final class Starter extends ChannelInitializer<Channel> {
         @Override
         protected void initChannel(Channel channel) {
-            Connection connection = new Connection(NbdServer.this, transport, channel);
+            Connection connection = new Connection(NbdServer.this, channel);
             connections.add(connection);
             if (channel instanceof EpollSocketChannel tcp) {
                 HostWatch.over(tcp, () -> connection.drop("its host no longer responds"));

@@ -6,7 +6,11 @@ import io.netty.channel.IoHandlerContext;
 import io.netty.channel.IoHandlerFactory;
 import io.netty.channel.IoOps;
 import io.netty.channel.IoRegistration;
+import io.netty.channel.epoll.EpollIoHandler;
 import io.netty.channel.epoll.EpollIoOps;
+import io.netty.channel.unix.FileDescriptor;
+import java.io.IOException;
+import java.lang.reflect.Field;
 
 /// Netty's epoll handler, with a workaround for a bug in 4.2.17 that truncates replies and drops requests. Netty
 /// removes a socket with no interest operations from the epoll set without recording that, so the next change of
@@ -16,6 +20,7 @@ import io.netty.channel.epoll.EpollIoOps;
 /// This handler keeps such a socket in the set for error events, each of which is reported once.
 final class PatchedEpollHandler implements IoHandler {
     private final IoHandler epoll;
+    private volatile Runnable wakeupListener = () -> {};
 
     private PatchedEpollHandler(IoHandler epoll) {
         this.epoll = epoll;
@@ -23,6 +28,22 @@ final class PatchedEpollHandler implements IoHandler {
 
     static IoHandlerFactory of(IoHandlerFactory epolls) {
         return executor -> new PatchedEpollHandler(epolls.newHandler(executor));
+    }
+
+    /// Returns the descriptor of the epoll instance, for which Netty has no accessor.
+    int descriptor() throws IOException {
+        try {
+            Field field = EpollIoHandler.class.getDeclaredField("epollFd");
+            field.setAccessible(true);
+            return ((FileDescriptor) field.get(epoll)).intValue();
+        } catch (ReflectiveOperationException | RuntimeException e) {
+            throw new IOException("cannot find Netty's epoll instance: " + e, e);
+        }
+    }
+
+    /// Sets what runs at each [#wakeup].
+    void onWakeup(Runnable listener) {
+        wakeupListener = listener;
     }
 
     @Override
@@ -53,6 +74,7 @@ final class PatchedEpollHandler implements IoHandler {
     @Override
     public void wakeup() {
         epoll.wakeup();
+        wakeupListener.run();
     }
 
     @Override

@@ -1,6 +1,5 @@
 package dev.lockstep.nbd.server;
 
-import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.KeepAlive;
 import dev.lockstep.nbd.server.transmission.LoopPacing;
@@ -9,8 +8,8 @@ import io.netty.buffer.PooledByteBufAllocator;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelFuture;
 import io.netty.channel.ChannelOption;
-import io.netty.channel.EventLoop;
 import io.netty.channel.EventLoopGroup;
+import io.netty.channel.IoEventLoop;
 import io.netty.channel.IoHandlerFactory;
 import io.netty.channel.MultiThreadIoEventLoopGroup;
 import io.netty.channel.ServerChannel;
@@ -31,13 +30,10 @@ import io.netty.util.ResourceLeakDetector;
 import io.netty.util.concurrent.DefaultThreadFactory;
 import java.io.IOException;
 import java.nio.file.Path;
-import java.util.ArrayDeque;
-import java.util.Deque;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.UnaryOperator;
-import org.jspecify.annotations.Nullable;
 
 /// Hides the differences between the epoll transport on Linux and the portable NIO transport.
 final class Transport {
@@ -56,9 +52,6 @@ final class Transport {
     /// Holds a whole large reply, so that the loop is not woken for every part of it.
     private static final int SEND_BUFFER_BYTES = 1 << 20;
 
-    /// Each dedicated loop takes a thread and about 1 MiB. Further busy connections stay on the shared loops.
-    private static final int DEDICATED_LOOPS = 16;
-
     private static final PooledByteBufAllocator ALLOCATOR = allocator();
 
     static {
@@ -71,21 +64,17 @@ final class Transport {
     private final boolean epoll = Epoll.isAvailable();
     private final EventLoopGroup loops;
 
-    /// Each starts its thread at its first use. Null until a connection needs one.
-    private @Nullable EventLoopGroup dedicatedLoops;
-
-    /// The dedicated loops that no connection uses, the last used one first.
-    private final Deque<EventLoop> unusedLoops = new ArrayDeque<>();
-
-    /// Guards `dedicatedLoops` and `unusedLoops`.
-    private final ReentrantLock lock = new ReentrantLock();
-
-    private final IoHandlerFactory handlers;
-
-    Transport(ServerOptions options) {
-        handlers = handlers(options);
-        loops = new MultiThreadIoEventLoopGroup(
-                options.eventLoops(), new DefaultThreadFactory("nbd-loop", true), handlers);
+    /// @param runsJobs whether the loops execute blocking requests, which needs epoll
+    Transport(ServerOptions options, boolean runsJobs) {
+        ThreadFactory threads = new DefaultThreadFactory("nbd-loop", true);
+        loops = new MultiThreadIoEventLoopGroup(options.eventLoops(), threads, handlers(options)) {
+            @Override
+            protected IoEventLoop newChild(Executor executor, IoHandlerFactory handlers, Object... arguments) {
+                return runsJobs && epoll
+                        ? new LeaderLoop(this, executor, options.spin())
+                        : super.newChild(executor, handlers, arguments);
+            }
+        };
     }
 
     /// One arena for each of the two loops of a typical server. Chunks are 16 MiB, but only their used pages take
@@ -101,44 +90,9 @@ final class Transport {
         return loops;
     }
 
-    /// Returns a loop that runs on a [DedicatedThread] and has no connection; null if all are in use.
-    @Nullable
-    EventLoop takeDedicatedLoop() {
-        lock.lock();
-        try {
-            if (dedicatedLoops == null) {
-                ThreadFactory threads = new DefaultThreadFactory("nbd-dedicated", true);
-                ThreadFactory marking = task -> threads.newThread(() -> DedicatedThread.run(task));
-                dedicatedLoops = new MultiThreadIoEventLoopGroup(DEDICATED_LOOPS, marking, handlers);
-                dedicatedLoops.forEach(loop -> unusedLoops.add((EventLoop) loop));
-            }
-            return unusedLoops.poll();
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Takes back the result of [#takeDedicatedLoop].
-    void returnDedicatedLoop(EventLoop loop) {
-        lock.lock();
-        try {
-            unusedLoops.push(loop);
-        } finally {
-            lock.unlock();
-        }
-    }
-
-    /// Ends all loops, and waits for the shared ones.
+    /// Ends all loops, and waits for them.
     void shutDown() {
         loops.shutdownGracefully(0, 5, TimeUnit.SECONDS).awaitUninterruptibly();
-        lock.lock();
-        try {
-            if (dedicatedLoops != null) {
-                var _ = dedicatedLoops.shutdownGracefully(0, 5, TimeUnit.SECONDS);
-            }
-        } finally {
-            lock.unlock();
-        }
     }
 
     /// Starts listening. A Unix socket is bound here, because a Netty channel that bound one removes whatever file

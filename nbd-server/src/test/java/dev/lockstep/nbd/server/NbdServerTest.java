@@ -195,7 +195,7 @@ class NbdServerTest {
     @Test
     @Covers("nodelay")
     void accepted_tcp_connections_use_nodelay() {
-        Transport transport = new Transport(ServerOptions.DEFAULT);
+        Transport transport = new Transport(ServerOptions.DEFAULT, false);
         try {
             assertEquals(
                     true,

@@ -40,11 +40,6 @@ public final class Allowance {
         return false;
     }
 
-    /// Whether no request is in flight, and the kernel has accepted all replies.
-    boolean isEmpty() {
-        return requests == 0;
-    }
-
     /// Reserves `cost` bytes unconditionally.
     void hold(long cost) {
         requests++;

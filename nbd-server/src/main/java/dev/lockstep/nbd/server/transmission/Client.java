@@ -25,9 +25,4 @@ public interface Client {
 
     /// The peer has sent `NBD_CMD_DISC`.
     default void disconnectRequested() {}
-
-    /// A valid request has been decoded.
-    ///
-    /// @hidden
-    default void requestReceived() {}
 }

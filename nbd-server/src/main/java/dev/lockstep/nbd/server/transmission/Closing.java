@@ -31,6 +31,10 @@ final class Closing {
         return phase;
     }
 
+    int inFlight() {
+        return inFlight;
+    }
+
     void requestStarted() {
         inFlight++;
     }

@@ -71,12 +71,6 @@ final class Input {
         return carry;
     }
 
-    /// Takes the carried-over bytes of a paused connection's previous input.
-    void takeOver(Input previous) {
-        carry = previous.carry;
-        previous.carry = null;
-    }
-
     void drop() {
         ByteBuf left = carry;
         if (left != null) {

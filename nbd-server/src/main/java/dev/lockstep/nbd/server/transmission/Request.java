@@ -16,6 +16,7 @@ import static dev.lockstep.nbd.NbdProtocol.CMD_WRITE_ZEROES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.ContextSelection.Selected;
@@ -29,7 +30,7 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// One slow-path request. It is decoded on the event loop, executed on its own virtual thread, and answered on the
+/// One slow-path request. It is decoded on the event loop, executed where the [Dispatcher] decides, and answered on the
 /// event loop. Only one thread accesses it at a time.
 final class Request implements Runnable {
     /// The size of each read that a CACHE request issues.
@@ -161,7 +162,8 @@ final class Request implements Runnable {
         }
     }
 
-    private void executeCatching() {
+    /// Executes the request and records its outcome, without notifying the owner.
+    void executeCatching() {
         try {
             if (verdict == null) {
                 execute();
@@ -173,14 +175,27 @@ final class Request implements Runnable {
         }
     }
 
-    /// Executes flushes of one connection as a single flush.
-    static void flushTogether(List<Request> flushes) {
-        Request first = flushes.getFirst();
-        first.executeCatching();
-        for (Request flush : flushes) {
-            flush.fail(first.error, first.message);
-            flush.owner.completed(flush);
+    /// Executes a write and records its outcome, or returns false if the disk cannot cache it.
+    boolean writeCached() {
+        try {
+            return DedicatedThread.writeCached(gate, offset, payload().nioBuffer(0, (int) length));
+        } catch (BlockException | RuntimeException | Error e) {
+            fail(e);
+            return true;
         }
+    }
+
+    /// Flushes once for several requests of one connection, and fails them all if that fails.
+    static void flushTogether(List<Request> requests) {
+        try {
+            requests.getFirst().gate.flush();
+        } catch (BlockException | RuntimeException | Error e) {
+            requests.forEach(request -> request.fail(e));
+        }
+    }
+
+    boolean isFua() {
+        return (flags & CMD_FLAG_FUA) != 0;
     }
 
     /// Queues the reply and releases the buffer. Called on the event loop.
@@ -295,7 +310,7 @@ final class Request implements Runnable {
             gate.discard(at, step);
             at += step;
         }
-        if ((flags & CMD_FLAG_FUA) != 0) {
+        if (isFua()) {
             gate.flush();
         }
     }
@@ -343,12 +358,12 @@ final class Request implements Runnable {
     }
 
     private Set<WriteFlag> fuaOnly() {
-        return (flags & CMD_FLAG_FUA) != 0 ? WriteFlag.DURABLE : WriteFlag.NONE;
+        return isFua() ? WriteFlag.DURABLE : WriteFlag.NONE;
     }
 
     private Set<WriteFlag> zeroFlags() {
         Set<WriteFlag> result = EnumSet.noneOf(WriteFlag.class);
-        if ((flags & CMD_FLAG_FUA) != 0) {
+        if (isFua()) {
             result.add(WriteFlag.FUA);
         }
         if ((flags & CMD_FLAG_NO_HOLE) == 0) {

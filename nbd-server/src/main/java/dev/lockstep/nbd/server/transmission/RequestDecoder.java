@@ -54,11 +54,6 @@ final class RequestDecoder {
         return garbage;
     }
 
-    /// Whether the next byte of the input begins a request, once the current one has been taken.
-    boolean isBetweenRequests() {
-        return skip == 0 && !awaitsFilter;
-    }
-
     Outcome next(ByteBuf bytes) {
         if (skip > 0) {
             return skipPayload(bytes);

@@ -1,10 +1,9 @@
 package dev.lockstep.nbd.server.transmission;
 
-import dev.lockstep.block.file.BatchWorker;
-import dev.lockstep.nbd.NbdProtocol;
 import io.netty.buffer.ByteBuf;
 import io.netty.channel.Channel;
 import io.netty.channel.ChannelHandler;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// Runs the requests of one connection that may block, and sends their replies.
@@ -21,9 +20,7 @@ final class SlowPath {
     private final CompletedRequests finished = new CompletedRequests();
     private final Runnable drain = this::drain;
 
-    /// Executes the flushes; null if each has a virtual thread.
-    @Nullable
-    BatchWorker<Request> flushes;
+    final Dispatcher dispatcher;
 
     /// @param handler the handler before which a faulty reply is altered
     SlowPath(
@@ -40,6 +37,7 @@ final class SlowPath {
         this.allowance = allowance;
         this.rules = rules;
         this.closing = closing;
+        dispatcher = new Dispatcher(channel.eventLoop(), closing, this::answerAll);
     }
 
     /// Returns the buffer of an admitted request; null for 0 bytes. A failure releases the request's cost.
@@ -58,10 +56,8 @@ final class SlowPath {
 
     void start(Request request) {
         closing.requestStarted();
-        if (flushes != null && request.type == NbdProtocol.CMD_FLUSH && request.verdict == null) {
-            flushes.submit(request);
-        } else if (!loading.offer(request)) {
-            Thread.startVirtualThread(request);
+        if (!loading.offer(request)) {
+            dispatcher.start(request);
         }
     }
 
@@ -83,21 +79,30 @@ final class SlowPath {
         while (request != null) {
             Request following = request.next;
             request.next = null;
-            closing.requestCompleted();
-            if (request.hasResized()) {
-                rules.resized(request.offset);
-            }
-            if (closing.phase() == Phase.CLOSED) {
-                discard(request);
-            } else if (request.verdict == null) {
-                request.answer(outbox);
-            } else {
-                replyWithFault(request, request.verdict);
-            }
+            answer(request);
             request = following;
         }
         outbox.flush();
         closing.advance();
+    }
+
+    private void answerAll(List<Request> requests) {
+        requests.forEach(this::answer);
+        drain();
+    }
+
+    private void answer(Request request) {
+        closing.requestCompleted();
+        if (request.hasResized()) {
+            rules.resized(request.offset);
+        }
+        if (closing.phase() == Phase.CLOSED) {
+            discard(request);
+        } else if (request.verdict == null) {
+            request.answer(outbox);
+        } else {
+            replyWithFault(request, request.verdict);
+        }
     }
 
     private void replyWithFault(Request request, FaultSource.Verdict fault) {

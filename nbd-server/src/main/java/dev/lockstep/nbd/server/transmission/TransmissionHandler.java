@@ -1,7 +1,6 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.file.BatchWorker;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.nbd.NbdErrors;
 import dev.lockstep.nbd.NbdProtocol;
@@ -38,7 +37,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private final InlineIo inline;
     private final FaultSource faults;
     private final Transmission agreed;
-    private final AtomicLong serverBytes;
+
     private final FairScheduler scheduler;
 
     private final SlowPath slowPath;
@@ -64,9 +63,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
 
     private boolean expectLargePayload;
     private int reads;
-
-    /// The argument of [#pause], until it has run.
-    private @Nullable Runnable whenPaused;
 
     /// Serves the export's own root.
     ///
@@ -111,34 +107,13 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         this.slowPath = new SlowPath(channel, this, outbox, allowance, rules, closing);
         this.faults = faults;
         this.agreed = agreed;
-        this.serverBytes = serverBytes;
     }
 
-    /// Executes flushes on a platform thread, and combines those that wait for it.
+    /// Executes writes and flushes as [dev.lockstep.nbd.Exports#isReplica] describes.
     ///
     /// @hidden
-    public void useFlushThread() {
-        slowPath.flushes = new BatchWorker<>(Request::flushTogether);
-    }
-
-    /// Stops decoding after the current request, and runs `paused` on the loop when all replies have been sent. It
-    /// does not run if the connection ends first.
-    ///
-    /// @hidden
-    public void pause(Runnable paused) {
-        whenPaused = paused;
-        awaitTurn();
-    }
-
-    /// Returns the handler that continues this paused one on the calling thread's loop, at its [#takeTurn].
-    ///
-    /// @hidden
-    public TransmissionHandler successor() {
-        TransmissionHandler next = new TransmissionHandler(connection, channel, agreed, gate, serverBytes, faults);
-        next.slowPath.flushes = slowPath.flushes;
-        next.closing.inputEnded = closing.inputEnded;
-        next.input.takeOver(input);
-        return next;
+    public void serveReplica() {
+        slowPath.dispatcher.isReplica = true;
     }
 
     @Override
@@ -258,13 +233,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (!isReading()) {
             return;
         }
-        Runnable paused = whenPaused;
-        if (paused != null && isPausing() && allowance.isEmpty()) {
-            whenPaused = null;
-            waitForAllowance();
-            paused.run();
-            return;
-        }
         waiting = false;
         ByteBuf left = input.kept();
         decode(left == null ? Unpooled.EMPTY_BUFFER : left);
@@ -286,7 +254,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private void decode(ByteBuf bytes) {
         boolean going = true;
         while (going && isReading() && !waiting) {
-            if (outbox.isBackedUp() || isPausing()) {
+            if (outbox.isBackedUp()) {
                 waitForAllowance();
             } else {
                 going = advance(bytes);
@@ -295,10 +263,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         if (isReading()) {
             input.keep(bytes);
         }
-    }
-
-    private boolean isPausing() {
-        return whenPaused != null && !decoding && incoming == null && decoder.isBetweenRequests();
     }
 
     /// Takes one step.
@@ -331,7 +295,7 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
             case TAKEN -> report();
         }
         decoding = true;
-        connection.requestReceived();
+
         verdict = faults.decide(header.type, header.offset, header.length);
         expectLargePayload = inline.leavesPayload(header);
         return accept(bytes);
@@ -441,9 +405,6 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
         inline.turnEnds(!waiting && !decoding);
         reads = 0;
         outbox.flush();
-        if (isPausing() && allowance.isEmpty()) {
-            awaitTurn();
-        }
     }
 
     private boolean isReading() {

@@ -107,6 +107,14 @@ public final class Descriptor implements AutoCloseable {
         long _ = read(IGNORED);
     }
 
+    /// Whether this descriptor is readable or has failed. It does not block.
+    public boolean isReadable() {
+        try (Arena arena = Arena.ofConfined()) {
+            MemorySegment polled = arena.allocateFrom(JAVA_INT, number, POLLIN);
+            return use(() -> POLL.call(polled.address(), 1, 0)) > 0;
+        }
+    }
+
     /// Waits until this descriptor is readable or has failed, or until an eventfd is signalled, which it then resets.
     /// The caller keeps both open.
     ///
