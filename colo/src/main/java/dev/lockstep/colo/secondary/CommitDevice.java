@@ -48,15 +48,14 @@ final class CommitDevice implements BlockDevice {
         return disk.size();
     }
 
-    /// FUA is native over volatile buffers, so that such a write does not wait for the whole commit.
-    /// Over durable buffers a write is durable only once they have recorded the drop, which takes a
-    /// flush.
+    /// FUA takes a flush: a write survives a crash only after the commit of volatile buffers has ended, or after durable
+    /// buffers have recorded its drop.
     @Override
     public Capabilities capabilities() {
         Capabilities below = disk.capabilities();
         return new Capabilities(
                 below.readOnly(),
-                layers.isDurable() ? Support.EMULATED : Support.NATIVE,
+                Support.EMULATED,
                 Support.NATIVE,
                 below.discard(),
                 1,
