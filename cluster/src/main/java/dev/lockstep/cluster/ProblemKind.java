@@ -46,6 +46,7 @@ public enum ProblemKind {
     SHUTDOWN(Severity.WARNING),
     ETCD(Severity.WARNING),
     KEY(Severity.WARNING),
+    MOUNT(Severity.WARNING),
     BACKUP_SCHEDULE(Severity.WARNING),
     SNAPSHOT_SCHEDULE(Severity.WARNING),
     ETCD_EXPOSED(Severity.NOTICE),

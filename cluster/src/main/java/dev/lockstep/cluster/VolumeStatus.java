@@ -28,6 +28,7 @@ import org.jspecify.annotations.Nullable;
 /// @param integrity null if the primary keeps no checksums, or there is none
 /// @param clientHosts the hosts that have its clients; null from a host of an earlier release
 /// @param sha256 the digest of a read-only volume's content; null for a writable volume
+/// @param holder the host that has claimed it for a mount or a block device; null if there is none
 ///
 /// @hidden
 public record VolumeStatus(
@@ -49,7 +50,8 @@ public record VolumeStatus(
         @Nullable IoRates io,
         @Nullable Integrity integrity,
         @Nullable List<ClientHost> clientHosts,
-        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256) {
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String holder) {
     /// How long a command that needs an unused volume waits for its clients to go. A client's close does not wait for
     /// the server.
     public static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(3);

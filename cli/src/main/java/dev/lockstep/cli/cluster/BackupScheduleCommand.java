@@ -86,7 +86,10 @@ public final class BackupScheduleCommand implements Callable<Integer> {
         @Option(names = "--compress", description = "Compress the images with zstd.")
         private boolean compress;
 
-        @Option(names = "--quiesce", description = "Freeze the file systems of guests through their guest agent.")
+        @Option(
+                names = "--quiesce",
+                description =
+                        "Freeze the file systems of mounted volumes, and those of guests through their guest agent.")
         private boolean quiesce;
 
         @Option(

@@ -48,6 +48,7 @@ import picocli.CommandLine.Parameters;
             AddEtcdCommand.class,
             RotateKeyCommand.class,
             KeyHelperCommand.class,
+            MountCommands.Serve.class,
             ClusterCommand.Depart.class,
             ClusterCommand.Configure.class,
             ClusterCommand.Recover.class,

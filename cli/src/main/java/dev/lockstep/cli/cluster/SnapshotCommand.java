@@ -65,7 +65,7 @@ public final class SnapshotCommand implements Callable<Integer> {
                                 .put("OWNER", it.owner().toString())
                                 .put(
                                         "GUEST",
-                                        it.guest() == null ? "-" : it.guest() + (it.quiesced() ? " (quiesced)" : ""))
+                                        (it.guest() == null ? "-" : it.guest()) + (it.quiesced() ? " (quiesced)" : ""))
                                 .put("PINNED-BY", it.pinnedBy().isEmpty() ? "-" : String.join(", ", it.pinnedBy())));
     }
 
@@ -100,7 +100,10 @@ public final class SnapshotCommand implements Callable<Integer> {
                 description = "Take GUEST@NAME: all volumes of that guest, its definition and its firmware state.")
         private boolean guest;
 
-        @Option(names = "--quiesce", description = "With --guest, freeze its file systems through the guest agent.")
+        @Option(
+                names = "--quiesce",
+                description =
+                        "Freeze the file systems of mounted volumes, or those of a guest through its guest agent.")
         private boolean quiesce;
 
         @Override

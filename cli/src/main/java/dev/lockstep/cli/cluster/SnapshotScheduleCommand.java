@@ -41,7 +41,10 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
         @Mixin
         private ScheduleOptions schedule = new ScheduleOptions();
 
-        @Option(names = "--quiesce", description = "Freeze the file systems of guests through their guest agent.")
+        @Option(
+                names = "--quiesce",
+                description =
+                        "Freeze the file systems of mounted volumes, and those of guests through their guest agent.")
         private boolean quiesce;
 
         @Override

@@ -200,6 +200,7 @@ public final class StatusText {
 
     /// Returns a table with one row for each volume; empty if there are none.
     static String volumes(List<VolumeStatus> volumes) {
+        List<String> unused = volumes.stream().allMatch(it -> it.holder() == null) ? List.of("HOLDER") : List.of();
         return table(
                 volumes,
                 volume -> Json.object()
@@ -210,7 +211,9 @@ public final class StatusText {
                         .put("PRIMARY", Objects.requireNonNullElse(volume.primary(), NONE))
                         .put("CLIENTS", volume.clients())
                         .put("GUEST", Objects.requireNonNullElse(volume.guest(), NONE))
-                        .put("REPLICAS", volume.describeReplicas()));
+                        .put("HOLDER", Objects.requireNonNullElse(volume.holder(), NONE))
+                        .put("REPLICAS", volume.describeReplicas())
+                        .remove(unused));
     }
 
     /// Returns the details of one volume.

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -32,6 +33,10 @@ import picocli.CommandLine.Parameters;
             VolumeCommand.Resize.class,
             VolumeCommand.Configure.class,
             VolumeCommand.Move.class,
+            MountCommands.Mount.class,
+            MountCommands.Unmount.class,
+            MountCommands.MapDevice.class,
+            MountCommands.Unmap.class,
             VerifyCommand.class,
             RecoverCommand.class,
             RestoreBlocksCommand.class,
@@ -51,7 +56,7 @@ public final class VolumeCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: create, list, status, resize, set, move, verify, recover, restore-blocks, delete or adopt");
+                "a command is required: create, list, status, resize, set, move, mount, unmount, map, unmap, verify, recover, restore-blocks, delete or adopt");
     }
 
     /// Rejects a number of replicas below 1, which the client would take for the default.
@@ -101,7 +106,7 @@ public final class VolumeCommand implements Callable<Integer> {
             description = {
                 "Grow a volume.",
                 "",
-                "A running guest of the cluster is notified. Another NBD client sees the new size when it connects again."
+                "A running guest of the cluster is notified, and a mounted file system grows. Another NBD client sees the new size when it connects again."
             },
             footer = {"", "Example:", "  lockstep volume resize vm1 200G"})
     static final class Resize extends Named {
@@ -117,6 +122,13 @@ public final class VolumeCommand implements Callable<Integer> {
             if (volume.guest() != null) {
                 printProgress(client.call(GuestCalls.RESIZE, new GuestCalls.Resize(name, volume.sizeBytes()))
                         .message());
+            }
+            if (volume.holder() != null) {
+                printProgress((client.call(ClaimCalls.GROW, new VolumeCalls.Named(name))
+                                        .mounted()
+                                ? "the file system on %s has grown"
+                                : "no file system is mounted on %s; repeat the command when one is")
+                        .formatted(volume.holder()));
             }
             print(volume);
         }
@@ -204,7 +216,7 @@ public final class VolumeCommand implements Callable<Integer> {
             description = {
                 "Delete a volume and all its data, permanently.",
                 "",
-                "The command is rejected while the volume has clients or belongs to a guest."
+                "The command is rejected while the volume has clients, is mounted or belongs to a guest."
             },
             footer = {"", "Example:", "  lockstep volume delete vm1"})
     static final class Delete extends Named {

@@ -41,6 +41,7 @@ public final class ServerConfig {
             "--tls-username",
             "--tls-hostname",
             "--control",
+            "--export",
             "--etcd",
             "--etcd-password",
             "--etcd-certificates");

@@ -178,6 +178,11 @@ final class QmpReplies {
         replies.put("schedule-run", "Reply: a list of `type` and `name` (str).\n");
         replies.put("cluster-stop", "Reply: an object with a member (str) for each host.\n");
         replies.put("guest-resize", "Reply: `message` (str).\n");
+        replies.put(
+                "volume-claim",
+                "Reply: `volume`, `volumeId`, `id` and `holder` (str), `fenced` (bool), and `former`, an object with the claim (str) of each earlier holder that is still fenced.\n");
+        replies.put("volume-release", "");
+        replies.put("volume-grow-mount", "Reply: `mounted` (bool), whether there was a file system to grow.\n");
         replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");
         replies.put("volume-verify", "Reply: as for [`colo-verify`](#colo-verify).\n");
         replies.put("query-volumes", "Reply: a list of the replies of [`colo-status`](#colo-status).\n");

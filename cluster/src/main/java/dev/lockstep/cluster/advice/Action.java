@@ -50,6 +50,8 @@ public enum Action {
     RESTART_GUEST,
     /// Restore the `volume` from a backup.
     RESTORE_VOLUME,
+    /// Mount the `volume` again on the `host`, or with `force` on another host.
+    REMOUNT_VOLUME,
     /// On the `host`, or on any host without a member.
     ADD_ETCD("cluster add-etcd"),
     INIT_CLUSTER("cluster init"),

@@ -35,6 +35,7 @@ public enum Feature {
     READ_ONLY_VOLUMES("a read-only volume", 3),
     GUEST_DELETION("this command", 3),
     REBALANCING("rebalancing", 2),
+    MOUNTS("mounting a volume", 3),
     BACKUP_CHECKS("verifying, forcing or taking over backups", 3),
     ;
 

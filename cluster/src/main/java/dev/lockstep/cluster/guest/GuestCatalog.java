@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.Reachability;
 import java.io.IOException;
@@ -143,7 +144,8 @@ final class GuestCatalog {
                 .guestOf(volume)
                 .filter(user -> !user.equals(guest))
                 .map(user -> "the guest %s uses the volume %s; give each guest its own volumes"
-                        .formatted(Names.quote(user), volume));
+                        .formatted(Names.quote(user), volume))
+                .or(() -> VolumeClaim.of(view.catalog(), volume).flatMap(it -> it.obstacleToGuest(view.catalog())));
     }
 
     /// Returns the volumes that have left their guest but are still fenced, and that no old instance can write to.

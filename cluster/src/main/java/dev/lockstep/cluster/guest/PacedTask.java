@@ -12,7 +12,9 @@ import org.slf4j.LoggerFactory;
 
 /// Runs one piece of work at a time as a [Task]. After work that has failed or asks for a pause, work
 /// with an equal key waits for 1 to 16 seconds. One thread calls its methods.
-final class PacedTask {
+///
+/// @hidden
+public final class PacedTask {
     private record Pause(Object key, long untilNanos, String error) {}
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.guest");
@@ -31,14 +33,14 @@ final class PacedTask {
 
     /// @param subject the prefix of log messages
     /// @param ended runs after each piece of work
-    PacedTask(String subject, Runnable ended) {
+    public PacedTask(String subject, Runnable ended) {
         this.subject = subject;
         this.ended = ended;
     }
 
     /// Starts work, unless other work is running or this work must wait. Its result is whether it may be
     /// repeated at once.
-    void offer(Object key, Task.Work<Boolean> work) {
+    public void offer(Object key, Task.Work<Boolean> work) {
         if (busy) {
             return;
         }
@@ -78,11 +80,11 @@ final class PacedTask {
         pause = new Pause(key, now + backoff.next().toNanos(), error);
     }
 
-    boolean isBusy() {
+    public boolean isBusy() {
         return busy;
     }
 
-    void interrupt() {
+    public void interrupt() {
         if (task != null) {
             task.interrupt();
         }

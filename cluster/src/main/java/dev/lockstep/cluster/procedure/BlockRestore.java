@@ -9,6 +9,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.volume.ReadOnlyExports;
@@ -52,6 +53,9 @@ public record BlockRestore(ClusterClient client, String name) {
         VolumeStatus volume = client.volume(name);
         if (volume.sha256() != null) {
             return volume;
+        }
+        if (volume.holder() != null) {
+            throw new IOException(VolumeClaim.describe(name, volume.holder()));
         }
         VolumeStatus latest = client.awaitDisconnects(volume);
         if (latest.clients() > 0) {

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.VolumeStatus.Health;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -37,7 +38,14 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
         } else {
             client.drain(host, replicas, force);
         }
-        EtcdHealth etcd = client.status().etcd();
+        ClusterStatus status = client.status();
+        List<String> held = heldVolumes(status);
+        if (!held.isEmpty()) {
+            progress.accept(
+                    "warning: %s still holds %s. A mount does not move: it waits while the service is stopped, and is unmounted when the host shuts down"
+                            .formatted(host, String.join(", ", held)));
+        }
+        EtcdHealth etcd = status.etcd();
         if (etcd != null && etcd.dependsOn(host)) {
             progress.accept(
                     "warning: etcd has no majority without its member on %s. While that is stopped, healthy volumes keep serving, but nothing fails over and commands are rejected"
@@ -45,8 +53,20 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
         }
     }
 
+    private List<String> heldVolumes(ClusterStatus status) {
+        return status.volumes().stream()
+                .filter(it -> host.equals(it.holder()))
+                .map(VolumeStatus::name)
+                .toList();
+    }
+
     /// Moves everything off the host unless forced, and removes it.
     public Removal remove(boolean force) throws IOException, InterruptedException {
+        List<String> held = force ? List.of() : heldVolumes(client.status());
+        if (!held.isEmpty()) {
+            throw new IOException("cannot remove the host %s: %s"
+                    .formatted(Names.quote(host), VolumeClaim.describe(held.getFirst(), host)));
+        }
         warnAboutClients(force);
         if (!force) {
             drainAndWait(true, false);

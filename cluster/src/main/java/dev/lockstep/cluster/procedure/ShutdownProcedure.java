@@ -77,16 +77,20 @@ public record ShutdownProcedure(ClusterClient client, boolean force, Consumer<St
         Deadline deadline = Deadline.after(CLIENT_TIMEOUT);
         while (true) {
             Optional<String> used = client.status().volumes().stream()
-                    .filter(volume -> volume.clients() > 0 && chosen.test(volume) && !force)
-                    .map(volume -> "the volume %s has clients".formatted(volume.name()))
+                    .filter(volume ->
+                            (volume.clients() > 0 || volume.holder() != null) && chosen.test(volume) && !force)
+                    .map(volume -> volume.holder() == null
+                            ? "the volume %s has clients. Disconnect them".formatted(volume.name())
+                            : "the volume %s is held by %s. Run `lockstep volume unmount %1$s` there"
+                                    .formatted(volume.name(), volume.holder()))
                     .findFirst();
             if (used.isEmpty()) {
                 return;
             }
             progress.accept(used.get());
             if (!deadline.pause(Waiting.POLL_INTERVAL)) {
-                throw new IOException("cannot shut down the cluster: %s. Disconnect them, or pass --force%s"
-                        .formatted(used.get(), remedy));
+                throw new IOException(
+                        "cannot shut down the cluster: %s, or pass --force%s".formatted(used.get(), remedy));
             }
         }
     }

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.runtime.Loop;
@@ -210,8 +211,10 @@ public final class Scheduler implements AutoCloseable {
                     "it would keep no %s; pass a --keep option with 1 or more".formatted(schedule.kind()));
         }
         if (schedule.settings().containsKey(Schedule.QUIESCE)
-                && schedule.target().type() == Target.Type.VOLUME) {
-            throw new IOException("--quiesce needs --guest or --all");
+                && schedule.target().type() == Target.Type.VOLUME
+                && VolumeClaim.holderOf(view.catalog(), schedule.target().name())
+                        .isEmpty()) {
+            throw new IOException("--quiesce needs --guest or --all, or a mounted volume");
         }
         Feature.SCHEDULES.require(view);
         Target.Type type = schedule.target().type();

@@ -5,6 +5,8 @@ import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.backup.BackupService;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterSettings;
+import dev.lockstep.cluster.claim.ClaimCommands;
+import dev.lockstep.cluster.claim.ClaimService;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.event.CommandEvents;
 import dev.lockstep.cluster.guest.GuestHost;
@@ -70,6 +72,7 @@ public final class ClusterService implements AutoCloseable {
     private final VolumeCreation creation;
     private final Scrubber scrubber;
     private final GuestService guests;
+    private final ClaimService claims;
     private final StopGate stopGate;
     private final ClusterShutdown shutdown;
     private final Scheduler scheduler;
@@ -87,13 +90,10 @@ public final class ClusterService implements AutoCloseable {
         clones = new LocalClones(host, snapshot -> snapshots().open(snapshot));
         sampler = new IoSampler(() -> ActivityCommands.counters(nodes), Time::nanos);
         scrubber = new Scrubber(host);
+        GuestVolumes volumes = new GuestVolumes(config.name(), nodes, host.store(), client());
+        claims = new ClaimService(host, volumes, environment.mounts());
         guests = new GuestService(
-                new GuestHost(
-                        config.name(),
-                        config.export(),
-                        new GuestVolumes(config.name(), nodes, host.store(), client()),
-                        host.peers(),
-                        environment.libvirt()),
+                new GuestHost(config.name(), config.export(), volumes, host.peers(), environment.libvirt()),
                 host.store());
         workers = new VolumeWorkers(
                 host,
@@ -142,6 +142,8 @@ public final class ClusterService implements AutoCloseable {
         register(keys.commands());
         register(new KeyRotation(host, keys).commands());
         register(guests.commands());
+        register(claims.commands());
+        register(new ClaimCommands(host, SnapshotService::obstacleToClaim).commands());
         register(snapshots.commands());
         register(scheduler.commands());
         register(backups.commands());
@@ -172,6 +174,7 @@ public final class ClusterService implements AutoCloseable {
         follow("scrub", scrubber);
         follow("repairs", host.repairs());
         guests.start();
+        claims.start();
         shutdown.start();
         snapshots.start();
         backups.start();
@@ -235,6 +238,7 @@ public final class ClusterService implements AutoCloseable {
         backups.close();
         snapshots.close();
         guests.close();
+        claims.close();
         shutdown.close();
         loops.forEach(Loop::stop);
         creation.close();

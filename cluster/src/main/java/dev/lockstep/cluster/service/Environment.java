@@ -3,9 +3,11 @@ package dev.lockstep.cluster.service;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.guest.Libvirt;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.node.NodeHost;
 import dev.lockstep.colo.node.Nodes;
@@ -16,7 +18,8 @@ import java.io.IOException;
 /// @param etcd the service closes it
 /// @param nodes the service closes them
 /// @hidden
-public record Environment(Pool pool, EtcdClient etcd, Nodes nodes, Network network, Libvirt libvirt) {
+public record Environment(
+        Pool pool, EtcdClient etcd, Nodes nodes, Network network, Libvirt libvirt, MountServerLink mounts) {
     /// Returns the environment of a real host, whose nodes listen already.
     public static Environment open(HostConfig config, Libvirt libvirt) throws IOException {
         EtcdClient etcd = CatalogStore.connect(config.etcd());
@@ -30,7 +33,12 @@ public record Environment(Pool pool, EtcdClient etcd, Nodes nodes, Network netwo
                     config.insecure(),
                     config.etcd()));
             return new Environment(
-                    new DirectoryPool(config.pool(), config.name()), etcd, nodes, Network.of(config.tls()), libvirt);
+                    new DirectoryPool(config.pool(), config.name()),
+                    etcd,
+                    nodes,
+                    Network.of(config.tls()),
+                    libvirt,
+                    MountServerLink.of(config.export(), Network.of(PairTls.NONE)));
         } catch (IOException | RuntimeException e) {
             etcd.close();
             throw e;

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.etcd.EtcdAssessment;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.etcd.EtcdProbe;
@@ -113,6 +114,10 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
         ClusterView view = HostReport.confirm(latest, reports);
         Optional<String> obstacle = Maintenance.removalObstacle(view, request.name(), true)
                 .or(() -> DeletionRule.objectionToRemoval(view, reports, request.name()))
+                .or(() -> VolumeClaim.heldBy(view.catalog(), request.name()).stream()
+                        .filter(_ -> !request.force())
+                        .findFirst()
+                        .map(it -> VolumeClaim.describe(it, request.name())))
                 .or(() -> Maintenance.removalObstacle(view, request.name(), request.force()));
         if (obstacle.isPresent()) {
             throw new IOException(obstacle.get());

@@ -10,6 +10,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.claim.ClaimProblems;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.etcd.EtcdProbe;
 import dev.lockstep.cluster.guest.GuestService;
@@ -56,6 +57,7 @@ record StatusCommands(
         Note fault = Optional.ofNullable(host.fault(view)).orElse(health.fault());
         List<Problem> further = new ArrayList<>(keys.problems(view));
         further.addAll(Rebalancer.problems(view));
+        further.addAll(ClaimProblems.find(host.peers(), view.catalog(), reports.keySet()));
         // An alarm also blocks the remedy for the host's fault.
         Note ofEtcd = health.fault();
         if (ofEtcd != null && !ofEtcd.equals(fault) && host.store().isConnected()) {

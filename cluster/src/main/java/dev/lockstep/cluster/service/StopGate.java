@@ -5,6 +5,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -16,18 +17,21 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Delays the stop of this host while a guest on another host cannot write without it. systemd stops etcd after
+/// Delays the stop of this host while a guest or a mount on another host cannot write without it. systemd stops etcd
+/// after
 /// the service, so that waits too. Thread-safe.
 ///
 /// A host announces that it is leaving before it asks the others, and withdraws if it is needed. Of two hosts that
@@ -118,7 +122,7 @@ final class StopGate implements HostDeparture.Remainder {
             }
             if (deadline.hasPassed()) {
                 LOG.warn(
-                        "stopping after {} s, although the guest {} cannot write without this host",
+                        "stopping after {} s, although {} cannot write without this host",
                         limit.toSeconds(),
                         guest.get());
                 return;
@@ -127,7 +131,7 @@ final class StopGate implements HostDeparture.Remainder {
             if (!guest.get().equals(logged)) {
                 logged = guest.get();
                 LOG.info(
-                        "the stop waits up to {} s for the guest {}, which cannot write without this host",
+                        "the stop waits up to {} s for {}, which cannot write without this host",
                         limit.toSeconds(),
                         logged);
             }
@@ -135,13 +139,17 @@ final class StopGate implements HostDeparture.Remainder {
         }
     }
 
-    /// Returns a guest that runs on another host and needs this one.
+    /// Describes a guest or a mount that is on another host and needs this one.
     private Optional<String> findDependent(List<GuestStatus> guests) {
         ClusterView view = host.view();
         List<HostRecord> others = onlineOthers(view);
-        List<GuestStatus> elsewhere = guests.stream()
+        Map<String, Collection<String>> elsewhere = new TreeMap<>();
+        guests.stream()
                 .filter(guest -> others.stream().anyMatch(it -> guest.isActiveOn(it.name())))
-                .toList();
+                .forEach(guest -> elsewhere.put("the guest " + guest.name(), guest.volumes()));
+        others.stream()
+                .flatMap(it -> VolumeClaim.heldBy(view.catalog(), it.name()).stream())
+                .forEach(volume -> elsewhere.put("the mount of " + volume, List.of(volume)));
         if (elsewhere.isEmpty()) {
             return Optional.empty();
         }
@@ -157,14 +165,14 @@ final class StopGate implements HostDeparture.Remainder {
         }
         List<List<String>> etcdHosts =
                 EtcdMembers.hostsOfMembers(view, host.config().etcd());
-        return elsewhere.stream()
-                .filter(guest -> guest.volumes().stream()
+        return elsewhere.entrySet().stream()
+                .filter(user -> user.getValue().stream()
                         .filter(used::contains)
                         .flatMap(name ->
                                 Stream.ofNullable(view.catalog().volumes().get(name)))
                         .flatMap(volume -> view.membership(volume).stream())
                         .anyMatch(volume -> StopRules.isNeeded(host.name(), staying, volume, etcdHosts)))
-                .map(GuestStatus::name)
+                .map(Map.Entry::getKey)
                 .findFirst();
     }
 }

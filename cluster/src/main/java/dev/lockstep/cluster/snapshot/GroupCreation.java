@@ -7,9 +7,9 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
-import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.guest.Libvirt;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
@@ -27,7 +27,6 @@ import org.jspecify.annotations.Nullable;
 /// receives it, so [SnapshotCleaner] finds whatever an interrupted attempt leaves.
 ///
 /// @param guest null unless the volumes are a guest's
-/// @param freezer freezes the file systems of the guest, which runs on this host; null if they are not to be frozen
 record GroupCreation(
         SnapshotHost host,
         SnapshotCleaner cleaner,
@@ -35,7 +34,12 @@ record GroupCreation(
         String name,
         Snapshot.Owner owner,
         @Nullable Definition guest,
-        @Nullable GuestService freezer) {
+        Freezer freezer) {
+    interface Freezer {
+        /// Freezes the volumes' file systems; the result is null if they are not to be frozen.
+        Libvirt.@Nullable Frozen freeze() throws IOException;
+    }
+
     /// A transaction changes two keys for each volume, and stores a definition.
     private static final int VOLUMES_MAX = CatalogEdit.KEYS_MAX / 2 - 1;
 
@@ -118,6 +122,9 @@ record GroupCreation(
             if (refusal.isPresent() && owner != Snapshot.Owner.RESTORE) {
                 throw new IOException(refusal.get());
             }
+            if (owner == Snapshot.Owner.RESTORE) {
+                VolumeClaim.requireNoHolder(view.catalog(), volume.name());
+            }
             checkLimits(new Copies(view, Map.of()), volume);
             if (!Reverts.targets(view, volume).isEmpty()) {
                 throw new IOException(
@@ -139,10 +146,12 @@ record GroupCreation(
             throws IOException, InterruptedException {
         long version = begin(volumes, id);
         long timeMs;
+        boolean quiesced;
         Map<String, Long> sizes;
         try {
             var _ = step(primaries, Step.PREPARE, version);
-            try (Libvirt.Frozen frozen = freezer != null && guest != null ? freezer.freeze(guest) : null) {
+            try (Libvirt.Frozen frozen = freezer.freeze()) {
+                quiesced = frozen != null;
                 var _ = step(primaries, Step.HOLD, 0);
                 timeMs = Time.now().toEpochMilli();
                 var _ = step(primaries, Step.CUT, 0);
@@ -169,8 +178,8 @@ record GroupCreation(
                         new IOException("the primary of %s has not stored it; see `lockstep volume status %1$s`"
                                 .formatted(volume.name())));
             }
-            snapshots.add(new Snapshot(
-                    id, name, volume.name(), volume.id(), size, timeMs, version, owner, freezer != null, part));
+            snapshots.add(
+                    new Snapshot(id, name, volume.name(), volume.id(), size, timeMs, version, owner, quiesced, part));
         }
         host.awaitCatalog(host.store()
                 .update(view -> complete(view, volumes, snapshots))

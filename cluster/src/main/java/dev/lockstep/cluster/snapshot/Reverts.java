@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.GuestService;
@@ -101,6 +102,13 @@ final class Reverts implements AutoCloseable {
                 .toList();
     }
 
+    /// Whether a revert of a volume is being prepared or has begun.
+    static boolean isPending(ClusterView view, VolumeRecord volume) {
+        return new SnapshotIndex(view.catalog())
+                .of(volume).stream()
+                        .anyMatch(it -> SnapshotIndex.holders(view, it).contains(HOLDER));
+    }
+
     static List<Note> notes(ClusterView view, VolumeRecord volume) {
         String text =
                 "it is being reverted to %s, and refuses clients meanwhile; if it lacks space, add some or delete other snapshots, or else see `lockstep snapshot revert --help`";
@@ -152,6 +160,7 @@ final class Reverts implements AutoCloseable {
             throw new IOException("it was taken of an earlier guest with that name; revert its volumes one by one");
         }
         for (String volume : saved.volumes()) {
+            VolumeClaim.requireNoHolder(view.catalog(), volume);
             Optional<String> other = view.catalog().guestOf(volume).filter(it -> !it.equals(saved.name()));
             if (other.isPresent()) {
                 throw new IOException("its volume %s now belongs to the guest %s; detach it there first"
@@ -163,6 +172,7 @@ final class Reverts implements AutoCloseable {
 
     private void requireNoClients(ClusterView view, Snapshot snapshot) throws IOException, InterruptedException {
         VolumeRecord volume = new SnapshotIndex(view.catalog()).requireVolume(snapshot);
+        VolumeClaim.requireNoHolder(host.store().view().catalog(), volume.name());
         Deadline deadline = Deadline.after(VolumeStatus.DISCONNECT_TIMEOUT);
         for (List<String> users = users(view, volume); !users.isEmpty(); users = users(view, volume)) {
             if (!deadline.pause(POLL_INTERVAL)) {

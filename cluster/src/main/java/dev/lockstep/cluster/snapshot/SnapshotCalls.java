@@ -25,7 +25,7 @@ public final class SnapshotCalls {
             @Argument(value = "The only name is GUEST@NAME.", otherwise = "false")
             boolean guest,
 
-            @Argument(value = "Freeze the guest's file systems.", otherwise = "false")
+            @Argument(value = "Freeze the file systems of the guest, or of the mounted volumes.", otherwise = "false")
             boolean quiesce,
 
             @Argument(

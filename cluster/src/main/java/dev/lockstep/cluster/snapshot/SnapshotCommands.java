@@ -70,14 +70,15 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         if (names.stream().map(SnapshotName::name).distinct().count() != 1) {
             throw new IOException("snapshots that are taken together need the same name after the @");
         }
-        if (request.guest() ? names.size() > 1 : request.quiesce()) {
-            throw new IOException(request.guest() ? "--guest takes one name" : "--quiesce needs --guest");
+        if (request.guest() && names.size() > 1) {
+            throw new IOException("--guest takes one name");
         }
         SnapshotName first = names.getFirst();
         Snapshot.Owner owner = request.restore() ? Snapshot.Owner.RESTORE : Snapshot.Owner.USER;
         SnapshotGroup group = request.guest()
                 ? snapshots.createOfGuest(first.subject(), first.name(), owner, request.quiesce())
-                : snapshots.create(names.stream().map(SnapshotName::subject).toList(), first.name(), owner);
+                : snapshots.create(
+                        names.stream().map(SnapshotName::subject).toList(), first.name(), owner, request.quiesce());
         return status(host.store().view(), group.volumes());
     }
 

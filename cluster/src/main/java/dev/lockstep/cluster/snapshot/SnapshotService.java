@@ -7,6 +7,8 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.claim.ClaimService;
+import dev.lockstep.cluster.claim.MountFreeze;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -73,11 +75,20 @@ public final class SnapshotService implements AutoCloseable {
         host.nodes().setReservations(name -> reservation(host.store().view().catalog(), name));
     }
 
-    private static Optional<String> reservation(Catalog catalog, String name) {
+    /// Returns the restore or the revert that is about to overwrite a volume; empty if there is none.
+    public static Optional<String> obstacleToClaim(ClusterView view, VolumeRecord volume) {
+        return Reverts.isPending(view, volume)
+                ? Optional.of("it is being reverted; try again when that is complete")
+                : new SnapshotIndex(view.catalog()).refusal(volume.name());
+    }
+
+    private Optional<String> reservation(Catalog catalog, String name) {
         VolumeRecord volume = catalog.volumes().get(name);
         return volume != null && volume.isReadOnly()
                 ? Optional.ofNullable(volume.origin()).map(_ -> "the volume %s is still being created".formatted(name))
-                : new SnapshotIndex(catalog).refusal(name);
+                : new SnapshotIndex(catalog)
+                        .refusal(name)
+                        .or(() -> ClaimService.reservation(catalog, name, host.name()));
     }
 
     /// Begins to serve the exports and to follow the catalog. It does not block.
@@ -149,7 +160,24 @@ public final class SnapshotService implements AutoCloseable {
     /// Takes snapshots of volumes at one instant, and returns when they are durable.
     public SnapshotGroup create(List<String> volumes, String name, Snapshot.Owner owner)
             throws IOException, InterruptedException {
-        return new GroupCreation(host, cleaner, volumes, name, owner, null, null).run();
+        return create(volumes, name, owner, false);
+    }
+
+    /// Takes snapshots of volumes at one instant, with their file systems frozen if `quiesce` is set. A schedule
+    /// continues while its volume is not mounted, but the operator's request is then rejected.
+    SnapshotGroup create(List<String> volumes, String name, Snapshot.Owner owner, boolean quiesce)
+            throws IOException, InterruptedException {
+        return new GroupCreation(
+                        host,
+                        cleaner,
+                        volumes,
+                        name,
+                        owner,
+                        null,
+                        () -> quiesce
+                                ? MountFreeze.begin(host.local().peers(), volumes, owner == Snapshot.Owner.USER)
+                                : null)
+                .run();
     }
 
     /// Takes snapshots of all volumes of a guest at one instant, with its definition.
@@ -177,7 +205,11 @@ public final class SnapshotService implements AutoCloseable {
             throws IOException, InterruptedException {
         return subject.type() == Target.Type.GUEST
                 ? createOfGuest(subject.name(), name, owner, schedule.settings().containsKey(Schedule.QUIESCE))
-                : create(List.of(subject.name()), name, owner);
+                : create(
+                        List.of(subject.name()),
+                        name,
+                        owner,
+                        schedule.settings().containsKey(Schedule.QUIESCE));
     }
 
     private SnapshotGroup takeHere(ClusterView view, Take request) throws IOException, InterruptedException {
@@ -201,7 +233,7 @@ public final class SnapshotService implements AutoCloseable {
                         request.name(),
                         request.owner(),
                         definition,
-                        request.quiesce() && runsHere ? guests : null)
+                        () -> request.quiesce() && runsHere ? guests.freeze(definition) : null)
                 .run();
     }
 

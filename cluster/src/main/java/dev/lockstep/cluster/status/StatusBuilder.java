@@ -19,6 +19,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RebuildSettings;
 import dev.lockstep.cluster.catalog.RepairRecord;
 import dev.lockstep.cluster.catalog.ShutdownRecord;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.GuestStatus;
@@ -334,7 +335,8 @@ public final class StatusBuilder {
                                 it.getKey(), it.getValue().clients()))
                         .filter(it -> it.clients() > 0)
                         .toList(),
-                volume.sha256());
+                volume.sha256(),
+                VolumeClaim.holderOf(view.catalog(), volume.name()).orElse(null));
         return new Examined(status, symptoms);
     }
 

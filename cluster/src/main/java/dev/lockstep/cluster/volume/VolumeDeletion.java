@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.Definition;
@@ -45,6 +46,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
         ClusterView before = host.store().refresh();
         VolumeRecord volume = before.volume(name);
         requireNoGuest(before, volume);
+        VolumeClaim.requireNoHolder(before.catalog(), name);
         requireDeletable(before, volume, withSnapshots);
         Map<String, HostReport> reports = requireNoClients(before, volume);
         ClusterView _ = host.store().update(view -> {
@@ -59,6 +61,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
 
     /// Adds the deletion of a volume, with its settings and its schedules, to an edit.
     static void addTo(CatalogEdit edit, Catalog catalog, VolumeRecord volume) throws IOException {
+        VolumeClaim.requireNoHolder(catalog, volume.name());
         edit.delete(catalog.current(volume).orElseThrow(() -> new IOException("it was deleted meanwhile")));
         ScheduleIndex.setFor(catalog, Target.volume(volume.name())).keySet().forEach(edit::delete);
         Stream.of(VolumeSettings.key(volume), ClusterView.differenceKey(volume), Catalog.GUEST_VOLUMES + volume.name())

@@ -39,6 +39,7 @@ public final class SimulatedHost {
     /// Null until its start has returned.
     private @Nullable ClusterService service;
 
+    private final SimulatedMounts mounts = new SimulatedMounts(this);
     private boolean powered = true;
 
     SimulatedHost(Site site, String name, Path directory) throws IOException {
@@ -55,6 +56,10 @@ public final class SimulatedHost {
 
     public Network network() {
         return new SimulatedNetwork(site, this);
+    }
+
+    public SimulatedMounts mounts() {
+        return mounts;
     }
 
     public FakeLibvirt libvirt() {
@@ -88,7 +93,8 @@ public final class SimulatedHost {
         HostConfig config = site.configure(name, directory);
         EtcdClient etcd = site.etcd().client(name);
         Nodes nodes = site.nodes().start(config, etcd);
-        ClusterService running = ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt()));
+        ClusterService running =
+                ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt(), mounts));
         monitor = nodes.monitor();
         service = running;
         changed.signal();
@@ -124,6 +130,7 @@ public final class SimulatedHost {
             powered = false;
             site.topology().setOn(name, false);
             libvirt().powerOff();
+            mounts.powerOff();
             kill();
         }
     }

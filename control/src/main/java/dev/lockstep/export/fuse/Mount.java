@@ -4,16 +4,14 @@ import dev.lockstep.block.posix.Libc;
 import dev.lockstep.export.TransferBuffers;
 import dev.lockstep.export.fuse.FuseOptions.AllowOther;
 import dev.lockstep.unix.Descriptor;
+import dev.lockstep.unix.MountTable;
+import dev.lockstep.unix.MountTable.Entry;
 import dev.lockstep.unix.Syscall;
 import java.io.IOException;
 import java.lang.foreign.Arena;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.List;
 import java.util.Optional;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -34,11 +32,6 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
 
     /// More than the size of `struct statfs`.
     private static final int STATFS_BYTES = 256;
-
-    private static final Pattern OCTAL_ESCAPE = Pattern.compile("\\\\([0-7]{3})");
-
-    /// A line of the mount table.
-    private record Entry(String device, String path, String type) {}
 
     /// Mounts over a file, after removing the mounts that killed servers have left there.
     static Mount create(FuseOptions options) throws IOException {
@@ -61,13 +54,14 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
     private static Path prepare(Path given) throws IOException {
         Path path = resolve(given);
         long status = probe(path);
-        while (status == -FuseError.ENOTCONN && top(path).filter(Mount::isFuse).isPresent()) {
+        while (status == -FuseError.ENOTCONN
+                && MountTable.top(path).filter(Mount::isFuse).isPresent()) {
             LOG.warn("removing the stale mount on {}", given);
             detach(path);
             status = probe(path);
         }
         long _ = Syscall.check(status, "Failed to stat '%s'".formatted(given));
-        if (top(path).filter(entry -> entry.type.equals(TYPE)).isPresent()) {
+        if (MountTable.top(path).filter(entry -> entry.type().equals(TYPE)).isPresent()) {
             throw new IOException("There already is a FUSE export on '%s'".formatted(given));
         }
         if (!Files.isRegularFile(path)) {
@@ -77,7 +71,7 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
     }
 
     private static boolean isFuse(Entry entry) {
-        return entry.type.equals("fuse") || entry.type.startsWith("fuse.");
+        return entry.type().equals("fuse") || entry.type().startsWith("fuse.");
     }
 
     /// Follows symbolic links without examining the last file, which fails on a stale mount.
@@ -109,7 +103,10 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
                 ? direct.get()
                 : Fusermount.mount(path, "%s,fsname=%s,subtype=%s".formatted(options, NAME, NAME));
         connection.setBlocking(false);
-        return new Mount(connection, allowsOthers, top(path).map(Entry::device).orElse(""));
+        return new Mount(
+                connection,
+                allowsOthers,
+                MountTable.top(path).map(Entry::device).orElse(""));
     }
 
     /// Returns nothing if the process lacks the privilege.
@@ -147,10 +144,11 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
 
     /// Removes the mount from its path. Programs that have the file open keep it.
     void unmount() throws IOException {
-        Optional<Entry> own =
-                table().stream().filter(entry -> entry.device.equals(device)).findFirst();
-        if (own.isPresent() && top(Path.of(own.get().path)).equals(own)) {
-            detach(Path.of(own.get().path));
+        Optional<Entry> own = MountTable.read().stream()
+                .filter(entry -> entry.device().equals(device))
+                .findFirst();
+        if (own.isPresent() && MountTable.top(Path.of(own.get().path())).equals(own)) {
+            detach(Path.of(own.get().path()));
         }
     }
 
@@ -163,28 +161,5 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
                 long _ = Syscall.check(result, "cannot unmount '%s'".formatted(path));
             }
         }
-    }
-
-    /// Returns the mount that is visible at a path.
-    private static Optional<Entry> top(Path path) throws IOException {
-        return table().reversed().stream()
-                .filter(entry -> entry.path.equals(path.toString()))
-                .findFirst();
-    }
-
-    private static List<Entry> table() throws IOException {
-        return new String(Files.readAllBytes(Path.of("/proc/self/mountinfo")), StandardCharsets.UTF_8)
-                .lines()
-                .map(line -> List.of(line.split(" ", -1)))
-                .filter(fields -> fields.contains("-"))
-                .map(fields -> new Entry(fields.get(2), unescape(fields.get(4)), fields.get(fields.indexOf("-") + 1)))
-                .toList();
-    }
-
-    private static String unescape(String field) {
-        return OCTAL_ESCAPE
-                .matcher(field)
-                .replaceAll(
-                        escape -> Matcher.quoteReplacement(Character.toString(Integer.parseInt(escape.group(1), 8))));
     }
 }

@@ -78,6 +78,7 @@ function volumeView(volume, {io, details, nowMs}) {
       'Clients': !volume.clients ? 'none'
         : volume.clientHosts.map(({host, clients}, index) => [index > 0 && ', ', `${count(clients)} on `, nameLink('host', host)]),
       'Guest': nameLink('guest', volume.guest),
+      'Holder': nameLink('host', volume.holder),
       'Limits': [iops && `${count(iops)} IOPS`, bytesPerSecond && throughput(bytesPerSecond)].filter(Boolean).join(', ') || null,
       'URI': html('code', {}, volume.export),
     }),

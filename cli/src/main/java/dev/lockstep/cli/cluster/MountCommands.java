@@ -1,0 +1,291 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.Failure;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cli.server.ServerProcess;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.claim.ClaimCalls;
+import dev.lockstep.cluster.claim.MountServerLink;
+import dev.lockstep.cluster.mount.MountCalls;
+import dev.lockstep.cluster.mount.MountHost;
+import dev.lockstep.cluster.mount.MountServer;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.unix.MountTable;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CountDownLatch;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep volume mount`, `unmount`, `map` and `unmap`, and the mount server that executes them.
+final class MountCommands {
+    private static final Duration POLL_INTERVAL = Duration.ofSeconds(1);
+
+    private MountCommands() {}
+
+    private static MountHost host(ClusterOption cluster) throws IOException {
+        ServerConfig file = cluster.config();
+        if (file == null
+                || !(cluster.address() instanceof Address.Unix)
+                || !(Address.parse(InviteCommand.require(file, "--export")).absolute()
+                        instanceof Address.Unix(Path export))) {
+            throw new IOException(
+                    "mounts need this host's configuration, with Unix sockets for 'export' and 'control'; run the command on the host itself");
+        }
+        return new MountHost(InviteCommand.require(file, "--name"), export, cluster::client);
+    }
+
+    /// A command that calls the mount server. It does not need the host's service to be running.
+    abstract static class Client implements Callable<Integer> {
+        @Mixin
+        ClusterOption cluster = new ClusterOption();
+
+        @Option(names = "--json", description = "Print the result as JSON.")
+        private boolean json;
+
+        final int print(Object result, String text) {
+            System.out.println(json ? RecordJson.value(result).toPrettyString() : text);
+            return 0;
+        }
+    }
+
+    abstract static class Attaching extends Client {
+        @Parameters(
+                index = "0",
+                paramLabel = "SOURCE",
+                description = "A volume; or for reading, VOLUME@SNAPSHOT or the NBD URI that `backup serve` prints.")
+        String source = "";
+
+        @Option(
+                names = "--force",
+                description =
+                        "Take the volume from a lost host. The writes that it has not flushed are lost, and its later ones fail.")
+        private boolean force;
+
+        @Option(names = "--wait", description = "First wait until the cluster and the volume are available.")
+        private boolean waits;
+
+        final MountCalls.Attachment attach(@Nullable String directory, @Nullable String mkfs, @Nullable String options)
+                throws IOException, InterruptedException {
+            String absolute = MountCalls.isUri(source) ? absoluteUri(source) : source;
+            if (waits && MountCalls.isUri(source)) {
+                throw new UsageError("--wait does not apply to a URI");
+            }
+            try (Connection server = host(cluster).connect()) {
+                if (waits) {
+                    awaitVolume();
+                }
+                return server.call(
+                        MountCalls.ATTACH, new MountCalls.Attach(absolute, directory, mkfs, options, force, false));
+            }
+        }
+
+        private void awaitVolume() throws InterruptedException {
+            String printed = "";
+            for (String obstacle = obstacle(); obstacle != null; obstacle = obstacle()) {
+                if (!obstacle.equals(printed)) {
+                    System.err.println("waiting: " + obstacle);
+                    printed = obstacle;
+                }
+                Time.sleep(POLL_INTERVAL);
+            }
+        }
+
+        private @Nullable String obstacle() throws InterruptedException {
+            String volume = source.replaceFirst("@.*", "");
+            try (ClusterClient client = cluster.client()) {
+                ClusterStatus status = client.status();
+                return status.volumes().stream()
+                                .anyMatch(it ->
+                                        it.name().equals(volume) && it.health() == VolumeStatus.Health.UNAVAILABLE)
+                        ? "the volume %s is unavailable".formatted(volume)
+                        : status.fault();
+            } catch (IOException e) {
+                return Failure.sentence(e);
+            }
+        }
+    }
+
+    /// The mount server has another working directory.
+    private static String absoluteUri(String text) {
+        try {
+            NbdUri uri = NbdUri.parse(text);
+            return new NbdUri(uri.address().absolute(), uri.export(), uri.tls()).format();
+        } catch (IllegalArgumentException e) {
+            throw new UsageError(String.valueOf(e.getMessage()));
+        }
+    }
+
+    private static String realPath(Path path) {
+        try {
+            return path.toRealPath().toString();
+        } catch (IOException _) {
+            // It does not exist yet, or is the root of a failed file system.
+            return path.toAbsolutePath().normalize().toString();
+        }
+    }
+
+    @Command(
+            name = "mount",
+            description = {
+                "Mount a volume's file system on this host.",
+                "",
+                "One host at a time holds a volume. Its mount waits through failovers, outages and restarts of the service."
+            },
+            footer = {
+                "",
+                "Examples:",
+                "  lockstep volume mount db /srv/db --mkfs ext4",
+                "  lockstep volume mount db@before /mnt/before"
+            })
+    static final class Mount extends Attaching {
+        @Parameters(index = "1", paramLabel = "DIR", description = "The mount point, which is created if necessary.")
+        private String directory = "";
+
+        @Option(
+                names = "--mkfs",
+                paramLabel = "TYPE",
+                description = "Create ext4 or xfs if the whole volume reads as zeroes.")
+        private @Nullable String mkfs;
+
+        @Option(
+                names = {"-o", "--options"},
+                paramLabel = "LIST",
+                description = "Mount options, such as noatime,discard.")
+        private @Nullable String options;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            if (directory.isEmpty()) {
+                throw new UsageError("DIR must not be empty");
+            }
+            MountCalls.Attachment mounted = attach(realPath(Path.of(directory)), mkfs, options);
+            return print(mounted, "%s is mounted on %s (%s).".formatted(source, directory, mounted.device()));
+        }
+    }
+
+    @Command(
+            name = "map",
+            description = "Make a volume a block device of this host, and print its path.",
+            footer = {"", "Example:", "  lockstep volume map db"})
+    static final class MapDevice extends Attaching {
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            MountCalls.Attachment mapped = attach(null, null, null);
+            return print(mapped, mapped.device());
+        }
+    }
+
+    abstract static class Detaching extends Client {
+        @Parameters(
+                index = "0",
+                paramLabel = "SOURCE|PATH",
+                description = "What was mapped or mounted; or its device or mount point, as a path with a slash.")
+        private String target = "";
+
+        @Option(
+                names = "--force",
+                description =
+                        "Do not wait for an unavailable volume. With `unmap`, also release it from a lost host. Writes that were not flushed are lost.")
+        private boolean force;
+
+        final int detach(boolean unmount) throws IOException, InterruptedException {
+            String resolved = MountCalls.isUri(target)
+                    ? absoluteUri(target)
+                    : target.contains("/") ? realPath(Path.of(target)) : target;
+            MountHost host = host(cluster);
+            MountCalls.Attachment[] detached = {};
+            if (host.mayHaveDevices()) {
+                try (Connection server = host.connect()) {
+                    detached = server.call(MountCalls.DETACH, new MountCalls.Detach(resolved, unmount, force));
+                }
+            }
+            return print(
+                    detached,
+                    detached.length == 0 ? releaseUnmapped(resolved, force && !unmount) : describe(detached[0]));
+        }
+
+        private String releaseUnmapped(String resolved, boolean fromLostHost) throws IOException, InterruptedException {
+            if (MountCalls.isVolume(resolved)) {
+                try (ClusterClient client = cluster.client()) {
+                    var _ = client.call(ClaimCalls.RELEASE, new ClaimCalls.Release(resolved, null, fromLostHost));
+                }
+                return "No host holds %s now.".formatted(resolved);
+            }
+            if (MountTable.top(Path.of(resolved)).isPresent()) {
+                throw new IOException(
+                        "cannot unmount %s: it is not the mount of a volume; use `umount`".formatted(target));
+            }
+            return "%s is not mounted or mapped.".formatted(target);
+        }
+
+        private static String describe(MountCalls.Attachment detached) {
+            if (detached.failure() != null) {
+                System.err.println("warning: the device had failed, because %s; writes that were not flushed are lost"
+                        .formatted(detached.failure()));
+            }
+            return detached.directories().isEmpty()
+                    ? "Detached %s.".formatted(detached.source())
+                    : "%s stays mounted on %s.".formatted(detached.source(), String.join(", ", detached.directories()));
+        }
+    }
+
+    @Command(
+            name = "unmount",
+            description = "Unmount a volume, remove its device, and release it for other hosts.",
+            footer = {"", "Example:", "  lockstep volume unmount /srv/db"})
+    static final class Unmount extends Detaching {
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return detach(true);
+        }
+    }
+
+    @Command(
+            name = "unmap",
+            description = "Remove a volume's block device, and release it for other hosts.",
+            footer = {"", "Example:", "  lockstep volume unmap db"})
+    static final class Unmap extends Detaching {
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            return detach(false);
+        }
+    }
+
+    @Command(
+            name = "serve-mounts",
+            description = {
+                "Run the mount server of one host, as root.",
+                "",
+                "The first `volume mount` starts it as lockstep-mounts.service. SIGTERM and SIGINT unmount all volumes, and stop it."
+            },
+            footer = {"", "Example:", "  lockstep cluster serve-mounts"})
+    static final class Serve implements Callable<Integer> {
+        @Mixin
+        private ClusterOption cluster = new ClusterOption();
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            MountHost host = host(cluster);
+            return ServerProcess.run(
+                    "lockstep cluster serve-mounts",
+                    () -> new ServerProcess.Server(
+                            MountServerLink.directory(host.export()).toString(),
+                            new CountDownLatch(1)::await,
+                            MountServer.start(host)::close));
+        }
+    }
+}

@@ -1,0 +1,129 @@
+package dev.lockstep.cluster.mount;
+
+import dev.lockstep.block.posix.Libc;
+import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.unix.Descriptor;
+import dev.lockstep.unix.Syscall;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.lang.foreign.Arena;
+import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.time.Duration;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// An NBD or loop device of the kernel. It outlasts a crash of the mount server, and then fails all requests.
+///
+/// @param owner what sysfs shows of its server, which tells it from a later device with the same path
+record DeviceNode(String path, String owner) {
+    static final String NBD = "/dev/nbd";
+
+    private static final int O_EXCL = 0200;
+    private static final int EBUSY = 16;
+
+    /// Allows for udev, which opens a device briefly after each change.
+    private static final Duration BUSY_TIMEOUT = Duration.ofSeconds(3);
+
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+    private static final int DIRTY_PERCENT_MAX = 5;
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
+
+    /// Returns the device that has a path now.
+    static DeviceNode at(String path) throws IOException {
+        try {
+            return new DeviceNode(
+                    path, Files.readString(attribute(path, path.startsWith(NBD) ? "pid" : "loop/backing_file")));
+        } catch (NoSuchFileException _) {
+            return new DeviceNode(path, "");
+        }
+    }
+
+    private static Path attribute(String device, String name) {
+        return Path.of("/sys/block").resolve(Path.of(device).getFileName()).resolve(name);
+    }
+
+    boolean exists() throws IOException {
+        return !owner.isEmpty() && equals(at(path));
+    }
+
+    /// Limits the device's dirty pages, or ends the limit. Writing them back needs memory in the host's service,
+    /// which they must therefore never use up.
+    void limitDirtyPages(boolean limited) {
+        setWriteBack("max_ratio", limited ? DIRTY_PERCENT_MAX : 100);
+        // Linux has this since 6.2. Without it, the ratio applies only while the host has many dirty pages.
+        setWriteBack("strict_limit", limited ? 1 : 0);
+    }
+
+    private void setWriteBack(String name, long value) {
+        try {
+            Files.writeString(attribute(path, "bdi/" + name), Long.toString(value), StandardOpenOption.WRITE);
+        } catch (IOException e) {
+            LOG.debug("cannot set {} of {}: {}", name, path, e.getMessage());
+        }
+    }
+
+    private int nbdIndex() {
+        return Integer.parseInt(path.substring(NBD.length()));
+    }
+
+    void resize(long bytes) throws IOException, InterruptedException {
+        if (path.startsWith(NBD)) {
+            NbdDriver.resize(nbdIndex(), bytes);
+        } else {
+            Programs.run("losetup", "--set-capacity", path);
+        }
+    }
+
+    /// Rejects a device that a process has open, or that is mounted in any namespace.
+    void requireUnused() throws IOException, InterruptedException {
+        for (Deadline deadline = Deadline.after(BUSY_TIMEOUT); hasExclusiveUser() || hasOpenFile(); ) {
+            if (!deadline.pause(POLL_INTERVAL)) {
+                throw new IOException(
+                        "%s is still in use; stop the program or the container that has it, and repeat the command"
+                                .formatted(path));
+            }
+        }
+    }
+
+    private boolean hasExclusiveUser() {
+        try (Arena arena = Arena.ofConfined()) {
+            long result = Syscall.ofInt("open").call(Libc.text(arena, path), O_EXCL | Descriptor.O_CLOEXEC, 0);
+            if (result >= 0) {
+                new Descriptor((int) result).close();
+            }
+            return result == -EBUSY;
+        }
+    }
+
+    /// Compares the links' texts, because following them could hang on another file system.
+    private boolean hasOpenFile() {
+        return ProcessHandle.allProcesses().anyMatch(process -> {
+            try (Stream<Path> links = Files.list(Path.of("/proc/%d/fd".formatted(process.pid())))) {
+                return links.anyMatch(this::leadsHere);
+            } catch (IOException | UncheckedIOException _) {
+                return false;
+            }
+        });
+    }
+
+    private boolean leadsHere(Path link) {
+        try {
+            return Files.readSymbolicLink(link).toString().equals(path);
+        } catch (IOException _) {
+            return false;
+        }
+    }
+
+    void remove() throws IOException, InterruptedException {
+        limitDirtyPages(false);
+        if (path.startsWith(NBD)) {
+            NbdDriver.disconnect(nbdIndex());
+        } else {
+            Programs.run("losetup", "--detach", path);
+        }
+    }
+}

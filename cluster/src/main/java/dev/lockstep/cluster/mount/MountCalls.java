@@ -1,0 +1,74 @@
+package dev.lockstep.cluster.mount;
+
+import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.control.command.Argument;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// The commands of a mount server, which only root can use. Each can be repeated.
+///
+/// A *source* is a volume, `VOLUME@SNAPSHOT` or an NBD URI. Only a volume is writable, and needs a claim.
+///
+/// @hidden
+public final class MountCalls {
+    /// The name of the socket in the mount server's directory.
+    public static final String SOCKET = "control.mon";
+
+    public record Attach(
+            @Argument("The source.") String source,
+
+            @Argument("The absolute path on which to mount it. By default it is only mapped.") @Nullable
+            String directory,
+
+            @Argument("The file system to create if the volume is empty: ext4 or xfs.") @Nullable
+            String mkfs,
+
+            @Argument("The mount options, separated by commas.") @Nullable
+            String options,
+
+            @Argument(value = "Take the volume from another holder.", otherwise = "false")
+            boolean force,
+
+            @Argument(value = "The caller claims and releases the volume.", otherwise = "false")
+            boolean claimed) {}
+
+    public record Detach(
+            @Argument("The source, or the absolute path of its device or its mount.")
+            String target,
+
+            @Argument(value = "Unmount it first.", otherwise = "false")
+            boolean unmount,
+
+            @Argument(value = "Give up the writes that have not reached the volume.", otherwise = "false")
+            boolean force) {}
+
+    /// A mapped source.
+    ///
+    /// @param directories where its file system is mounted
+    /// @param failure why its requests fail; null if they do not
+    public record Attachment(
+            String source,
+            String device,
+            List<String> directories,
+            @Nullable String failure) {}
+
+    public static final Call<Attach, Attachment> ATTACH = Call.command(
+                    "attach", "Maps a source, and mounts it.", Attach.class, Attachment.class)
+            .within(Time.UNLIMITED);
+
+    /// The result is empty if nothing was mapped. A source that has directories left stays mapped.
+    public static final Call<Detach, Attachment[]> DETACH = Call.command(
+                    "detach", "Unmounts a source, and unmaps it.", Detach.class, Attachment[].class)
+            .within(Time.UNLIMITED);
+
+    private MountCalls() {}
+
+    public static boolean isUri(String source) {
+        return source.contains("://");
+    }
+
+    public static boolean isVolume(String source) {
+        return !source.contains("/") && !source.contains("@");
+    }
+}

@@ -1,0 +1,59 @@
+package dev.lockstep.cluster.mount;
+
+import dev.lockstep.block.posix.Libc;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.call.Network;
+import dev.lockstep.cluster.claim.MountServerLink;
+import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.colo.PairTls;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Optional;
+
+/// The host that a mount server works for.
+///
+/// @param export the service's NBD socket
+/// @param service connects to the service
+/// @hidden
+public record MountHost(String name, Path export, Task.Work<ClusterClient> service) {
+    static final Network NETWORK = Network.of(PairTls.NONE);
+
+    Path directory() {
+        return MountServerLink.directory(export);
+    }
+
+    /// Whether systemd runs the mount server, and the helpers of `mount` and `umount` reach it.
+    boolean isPackaged() {
+        return directory().equals(MountServerLink.SYSTEM_DIRECTORY);
+    }
+
+    <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
+        try (ClusterClient client = service.run()) {
+            return client.call(call, arguments);
+        }
+    }
+
+    /// Whether a mount server may have a device, or may have left one behind.
+    public boolean mayHaveDevices() {
+        return !Files.notExists(directory());
+    }
+
+    /// Connects to the mount server for [MountCalls], and starts its unit if necessary.
+    public Connection connect() throws IOException, InterruptedException {
+        if (Libc.call("geteuid") != 0) {
+            throw new IOException("only root can map and mount volumes; run the command as root");
+        }
+        MountServerLink link = MountServerLink.at(directory().resolve(MountCalls.SOCKET), NETWORK);
+        Optional<Connection> connection = link.connect();
+        if (connection.isEmpty() && isPackaged()) {
+            // A start must not cancel the host's shutdown.
+            Programs.run("systemctl", "start", "--job-mode=fail", "lockstep-mounts.service");
+            connection = link.connect();
+        }
+        return connection.orElseThrow(() -> new IOException(
+                "this host's mount server is not running; start `lockstep cluster serve-mounts` as root"));
+    }
+}

@@ -1,0 +1,101 @@
+package dev.lockstep.cluster.mount;
+
+import dev.lockstep.unix.MountTable;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.regex.Pattern;
+import org.jspecify.annotations.Nullable;
+
+/// The part of a [MountCalls.Attach] that concerns the file system.
+///
+/// @param directory without symbolic links
+/// @param mkfs null to format nothing
+record MountRequest(Path directory, @Nullable String mkfs, List<String> options) {
+    /// The options with which `mount` would do something else than mount the device.
+    private static final Pattern UNSUPPORTED = Pattern.compile("(r?bind|move|remount|loop|offset|sizelimit)(=.*)?");
+
+    /// Checks a request and creates its directory; the result is empty if it only maps.
+    static Optional<MountRequest> of(MountCalls.Attach request, MountHost host) throws IOException {
+        List<String> options = new ArrayList<>(
+                request.options() == null
+                        ? List.of()
+                        : List.of(request.options().split(",", -1)));
+        if (!MountCalls.isVolume(request.source())) {
+            if (request.mkfs() != null || request.force() || options.contains("rw")) {
+                throw new IOException("it is read-only, so --mkfs, --force and the option rw do not apply");
+            }
+            options.add("ro");
+        }
+        if (request.directory() == null) {
+            if (request.mkfs() != null || request.options() != null) {
+                throw new IOException("a file system and mount options need a directory");
+            }
+            return Optional.empty();
+        }
+        if (request.mkfs() != null && !FileSystem.CREATABLE.contains(request.mkfs())) {
+            throw new IOException("--mkfs must be ext4 or xfs");
+        }
+        for (String option : options) {
+            if (UNSUPPORTED.matcher(option).matches()) {
+                throw new IOException(
+                        "the option %s is not supported; map it, and run `mount` on the device".formatted(option));
+            }
+        }
+        // systemd unmounts a network file system before it stops the mount server, and `umount` runs the helper.
+        options.add(host.isPackaged() ? "_netdev,helper=lockstep" : "_netdev");
+        Path directory = Path.of(request.directory());
+        // The root of a failed file system may be impossible to examine.
+        if (MountTable.top(directory).isEmpty()) {
+            if (!directory.isAbsolute() || (Files.exists(directory) && !Files.isDirectory(directory))) {
+                throw new IOException("%s is not the absolute path of a directory".formatted(directory));
+            }
+            directory = Files.createDirectories(directory).toRealPath();
+        }
+        return Optional.of(new MountRequest(directory, request.mkfs(), options));
+    }
+
+    /// Returns whether a mapping is mounted on the directory already, and rejects any other mount there.
+    boolean isDone(@Nullable Mapping mapping) throws IOException {
+        Optional<MountTable.Entry> present =
+                MountTable.top(directory).filter(it -> !it.type().equals("autofs"));
+        if (present.isEmpty()) {
+            return false;
+        }
+        if (mapping == null || !mapping.mounts().contains(present.get())) {
+            throw new IOException("%s is mounted on %s; unmount that, or choose another directory"
+                    .formatted(present.get().source(), directory));
+        }
+        if (present.get().readOnly() != (options.lastIndexOf("ro") > options.lastIndexOf("rw"))) {
+            throw new IOException("it is already mounted there %s; unmount it first"
+                    .formatted(present.get().readOnly() ? "read-only" : "writable"));
+        }
+        return true;
+    }
+
+    /// Mounts a mapping, after formatting it if that was requested and it is empty.
+    void apply(Mapping mapping) throws IOException, InterruptedException {
+        FileSystem fileSystem = mapping.fileSystem();
+        String type = fileSystem.type();
+        if (type.isEmpty()) {
+            if (!mapping.isEmpty()) {
+                throw new IOException(
+                        "it has data but no file system, and is never formatted in that state; examine it with `lockstep volume map`");
+            }
+            if (mkfs == null) {
+                throw new IOException("it is empty; to format a volume, pass --mkfs ext4 or --mkfs xfs");
+            }
+            fileSystem.create(mkfs);
+            type = mkfs;
+        } else if (mkfs != null && !mkfs.equals(type)) {
+            throw new IOException("it already has %s, and is not formatted again; omit --mkfs".formatted(type));
+        }
+        if (!isDone(mapping)) {
+            mapping.recordDirectory(directory);
+            fileSystem.mount(directory, type, options);
+        }
+    }
+}

@@ -1,0 +1,370 @@
+package dev.lockstep.cluster.mount;
+
+import dev.lockstep.block.posix.Libc;
+import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.claim.ClaimCalls;
+import dev.lockstep.cluster.claim.ClaimedDisk;
+import dev.lockstep.cluster.claim.MountServerLink;
+import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Notifier;
+import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.control.command.Command.Nothing;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.BuildVersion;
+import dev.lockstep.qmp.QmpServer;
+import dev.lockstep.unix.MountTable;
+import java.io.IOException;
+import java.nio.file.DirectoryStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Maps and mounts the volumes of one host. Operations on different sources do not wait for each other. Thread-safe.
+///
+/// Root uses one socket for [MountCalls]. The host's service has another, which cannot mount anything.
+///
+/// @hidden
+public final class MountServer implements AutoCloseable {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
+
+    /// Allows for the programs that use a mount, which systemd may be stopping at the same time.
+    private static final Duration STOP_TIMEOUT = Duration.ofSeconds(100);
+
+    private static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);
+
+    private final MountHost host;
+
+    /// The directory of the state files and the FUSE files, which only root can enter.
+    private final Path devices;
+
+    private final KernelExports exports = new KernelExports();
+    private final QmpServer forRoot = new QmpServer(BuildVersion.qmpVersion(), Time::now);
+    private final QmpServer forService = new QmpServer(BuildVersion.qmpVersion(), Time::now);
+
+    /// By source.
+    private final Map<String, Mapping> mappings = new ConcurrentHashMap<>();
+
+    /// By the claim's ID.
+    private final Map<String, Process> freezes = new ConcurrentHashMap<>();
+
+    /// The sources and directories on which an operation is running.
+    private final Set<String> busy = ConcurrentHashMap.newKeySet();
+
+    private final Notifier operationEnded = new Notifier();
+    private volatile boolean stopping;
+
+    private MountServer(MountHost host, Path devices) {
+        this.host = host;
+        this.devices = devices;
+    }
+
+    /// Starts the server, and returns when it listens. The host's service need not be running.
+    public static MountServer start(MountHost host) throws IOException {
+        if (Libc.call("geteuid") != 0) {
+            throw new IOException("the mount server needs root; run the command as root");
+        }
+        Path directory = Files.createDirectories(host.directory()).toRealPath();
+        Files.setPosixFilePermissions(directory, PosixFilePermissions.fromString("rwxr-xr-x"));
+        // No other user may connect to a socket, even briefly.
+        int _ = Libc.call("umask", 0077);
+        MountServer server = new MountServer(host, Files.createDirectories(directory.resolve("devices")));
+        server.loadRemains();
+        server.listen(directory);
+        int _ = Libc.call("umask", 0022);
+        return server;
+    }
+
+    private void loadRemains() throws IOException {
+        try (DirectoryStream<Path> files = Files.newDirectoryStream(devices, "*.json")) {
+            for (Path file : files) {
+                RecordJson.tryParse(Files.readString(file), Mapping.State.class)
+                        .ifPresent(it -> mappings.put(it.source(), new Mapping(file, it)));
+            }
+        }
+    }
+
+    /// The service's socket comes first, because the service takes its absence as proof that no device works.
+    private void listen(Path directory) throws IOException {
+        Stream.of(
+                        ClaimCalls.DEVICES.serve(_ -> listDevices()),
+                        ClaimCalls.REVOKE.perform(
+                                it -> find(it).ifPresent(mapping -> mapping.fail(ClaimedDisk.REVOKED))),
+                        ClaimCalls.GROW_DEVICE.serve(it -> apply(it, Mapping::grow)),
+                        ClaimCalls.FREEZE.serve(it -> apply(it, this::freeze)),
+                        ClaimCalls.THAW.perform(this::thaw))
+                .forEach(it -> it.register(forService));
+        Path socket = directory.resolve(MountServerLink.SOCKET);
+        Address _ = forService.listen(new Address.Unix(socket));
+        Files.setOwner(
+                socket,
+                Files.getOwner(
+                        Files.exists(host.export())
+                                ? host.export()
+                                : Objects.requireNonNull(host.export().getParent())));
+        MountCalls.ATTACH
+                .serve(it -> attempt(
+                        it.directory() == null ? "map" : "mount",
+                        it.source(),
+                        () -> exclusively(it.source(), () -> attach(it))))
+                .register(forRoot);
+        MountCalls.DETACH
+                .serve(it -> attempt(it.unmount() ? "unmount" : "unmap", it.target(), () -> detach(it)))
+                .register(forRoot);
+        Address _ = forRoot.listen(new Address.Unix(directory.resolve(MountCalls.SOCKET)));
+    }
+
+    /// Runs a command to its end, even if its caller disconnects, and names it in the message of a failure. It gets a
+    /// platform thread, because its system calls may wait for requests that virtual threads serve.
+    private static <T> T attempt(String verb, String object, Task.Work<T> work)
+            throws IOException, InterruptedException {
+        try {
+            return Task.onDisk(work).await();
+        } catch (IOException | IllegalArgumentException e) {
+            throw new IOException("cannot %s %s: %s".formatted(verb, Names.quote(object), e.getMessage()), e);
+        }
+    }
+
+    private <T> T exclusively(String subject, Task.Work<T> work) throws IOException, InterruptedException {
+        boolean _ = operationEnded.await(() -> busy.add(subject), Time.UNLIMITED);
+        try {
+            return work.run();
+        } finally {
+            busy.remove(subject);
+            operationEnded.signal();
+        }
+    }
+
+    private MountCalls.Attachment attach(MountCalls.Attach request) throws IOException, InterruptedException {
+        if (stopping) {
+            throw new IOException("the mount server is stopping; try again");
+        }
+        MountRequest mount = MountRequest.of(request, host).orElse(null);
+        return mount == null
+                ? attach(request, null)
+                : exclusively("on " + mount.directory(), () -> attach(request, mount));
+    }
+
+    private MountCalls.Attachment attach(MountCalls.Attach request, @Nullable MountRequest mount)
+            throws IOException, InterruptedException {
+        Mapping existing = mappings.get(request.source());
+        if (existing != null && existing.failure() != null && existing.mounts().isEmpty()) {
+            existing.remove();
+            mappings.remove(request.source());
+            existing = null;
+        }
+        // This rejects an occupied directory before the volume is taken from another host.
+        boolean _ = mount != null && mount.isDone(existing);
+        VolumeClaim claim = existing == null && MountCalls.isVolume(request.source()) ? claim(request) : null;
+        Mapping mapping = existing != null
+                ? existing
+                : new Mapping(
+                        devices.resolve(Names.randomId() + ".json"),
+                        new Mapping.State(
+                                request.source(),
+                                claim == null ? "" : claim.id(),
+                                claim != null && !request.claimed(),
+                                null,
+                                Set.of()));
+        mappings.put(request.source(), mapping);
+        try {
+            if (existing == null) {
+                if (claim == null) {
+                    mapping.openReadOnly(host, mount != null);
+                } else {
+                    mapping.openVolume(host, claim);
+                }
+                mapping.createDevice(exports);
+            }
+            FileSystem _ = mapping.fileSystem();
+            if (mount != null) {
+                mount.apply(mapping);
+            }
+            return mapping.describe();
+        } catch (IOException | RuntimeException e) {
+            if (existing == null) {
+                undo(mapping);
+            }
+            throw e;
+        }
+    }
+
+    private VolumeClaim claim(MountCalls.Attach request) throws IOException, InterruptedException {
+        if (request.claimed() && request.force()) {
+            throw new IOException("`force` does not apply to a volume that the caller claims");
+        }
+        return request.claimed()
+                ? host.call(ClaimCalls.BEGIN, new VolumeCalls.Named(request.source()))
+                : host.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(request.source(), null, request.force()));
+    }
+
+    private void undo(Mapping mapping) throws InterruptedException {
+        try {
+            unmap(mapping);
+        } catch (IOException e) {
+            LOG.warn("cannot unmap {}: {}", mapping.state().source(), e.getMessage());
+        }
+    }
+
+    private void unmap(Mapping mapping) throws IOException, InterruptedException {
+        String source = mapping.state().source();
+        mapping.remove();
+        mappings.remove(source);
+        try {
+            if (mapping.state().releases()) {
+                Nothing _ = host.call(ClaimCalls.RELEASE, new ClaimCalls.Release(source, host.name(), false));
+            }
+        } catch (IOException e) {
+            throw new IOException(
+                    "its device is removed, but this host may still hold it (%s); run `lockstep volume unmap %s` when the cluster is available"
+                            .formatted(e.getMessage(), source),
+                    e);
+        }
+    }
+
+    /// Returns the mapping that a source, a device or a directory belongs to.
+    private Optional<Mapping> resolve(String target) throws IOException {
+        if (!target.startsWith("/")) {
+            return Optional.ofNullable(mappings.get(target));
+        }
+        Optional<Mapping> unmounted = Optional.empty();
+        for (Mapping mapping : mappings.values()) {
+            MountCalls.Attachment attachment = mapping.describe();
+            if (attachment.device().equals(target) || attachment.directories().contains(target)) {
+                return Optional.of(mapping);
+            }
+            if (mapping.state().directories().contains(target)) {
+                unmounted = Optional.of(mapping);
+            }
+        }
+        return unmounted;
+    }
+
+    private MountCalls.Attachment[] detach(MountCalls.Detach request) throws IOException, InterruptedException {
+        Mapping mapping = resolve(request.target()).orElse(null);
+        if (mapping == null) {
+            return new MountCalls.Attachment[0];
+        }
+        MountCalls.Attachment before = mapping.describe();
+        if (!request.unmount() && !before.directories().isEmpty()) {
+            throw new IOException("it is mounted on %s; run `lockstep volume unmount` instead"
+                    .formatted(before.directories().getFirst()));
+        }
+        if (request.force()) {
+            // This also ends an earlier operation that waits for the volume.
+            mapping.fail("it was detached with --force");
+        }
+        boolean everywhere =
+                request.force() || List.of(before.source(), before.device()).contains(request.target());
+        return exclusively(before.source(), () -> {
+            if (!mapping.equals(mappings.get(before.source()))) {
+                return new MountCalls.Attachment[0];
+            }
+            for (MountTable.Entry mount : mapping.mounts().reversed()) {
+                if (request.unmount() && (everywhere || mount.path().equals(request.target()))) {
+                    FileSystem.unmount(mount);
+                }
+            }
+            MountCalls.Attachment after = mapping.describe();
+            if (after.directories().isEmpty()) {
+                unmap(mapping);
+            }
+            return new MountCalls.Attachment[] {after};
+        });
+    }
+
+    private ClaimCalls.Device[] listDevices() throws IOException {
+        List<ClaimCalls.Device> list = new ArrayList<>();
+        for (Mapping mapping : mappings.values()) {
+            if (!mapping.state().claim().isEmpty()) {
+                list.add(new ClaimCalls.Device(mapping.state().claim(), mapping.failure()));
+            }
+        }
+        return list.toArray(ClaimCalls.Device[]::new);
+    }
+
+    private Optional<Mapping> find(ClaimCalls.Held held) {
+        return mappings.values().stream()
+                .filter(it -> !held.claim().isEmpty() && it.state().claim().equals(held.claim()))
+                .findFirst();
+    }
+
+    private ClaimCalls.Applied apply(ClaimCalls.Held held, Task.Operation<Mapping, Boolean> operation)
+            throws IOException, InterruptedException {
+        Optional<Mapping> mapping = find(held);
+        return new ClaimCalls.Applied(mapping.isPresent()
+                && Task.onDisk(() -> exclusively(
+                                mapping.get().state().source(),
+                                () -> find(held).equals(mapping) && operation.apply(mapping.get())))
+                        .await());
+    }
+
+    private boolean freeze(Mapping mapping) throws IOException, InterruptedException {
+        Optional<Process> freeze = mapping.fileSystem().freeze();
+        freeze.ifPresent(it -> freezes.put(mapping.state().claim(), it));
+        return freeze.isPresent();
+    }
+
+    private void thaw(ClaimCalls.Held held) throws IOException, InterruptedException {
+        Process freeze = freezes.remove(held.claim());
+        if (freeze == null) {
+            throw new IOException("it is not frozen");
+        }
+        FileSystem.thaw(freeze);
+    }
+
+    /// Unmounts and releases everything. A device that stays in use is flushed, and fails when the process ends.
+    @Override
+    public void close() throws IOException {
+        stopping = true;
+        Deadline deadline = Deadline.after(STOP_TIMEOUT);
+        try {
+            boolean _ = operationEnded.await(busy::isEmpty, Call.TIMEOUT);
+            var _ = Task.map(
+                    List.copyOf(mappings.values()),
+                    it -> attempt("unmount", it.state().source(), () -> detachBefore(deadline, it)));
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        } finally {
+            forRoot.close();
+            mappings.values().forEach(it -> it.fail("the mount server has stopped"));
+            forService.close();
+        }
+    }
+
+    private MountCalls.Attachment[] detachBefore(Deadline deadline, Mapping mapping)
+            throws IOException, InterruptedException {
+        while (true) {
+            try {
+                return detach(new MountCalls.Detach(mapping.state().source(), true, false));
+            } catch (IOException e) {
+                if (!mappings.containsValue(mapping)) {
+                    throw e;
+                }
+                if (!deadline.pause(RETRY_INTERVAL)) {
+                    for (MountTable.Entry mount : mapping.mounts()) {
+                        Programs.run("sync", "--file-system", mount.path());
+                    }
+                    Programs.run("sync", mapping.fileSystem().device());
+                    throw e;
+                }
+            }
+        }
+    }
+}

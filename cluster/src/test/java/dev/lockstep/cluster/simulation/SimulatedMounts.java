@@ -1,0 +1,71 @@
+package dev.lockstep.cluster.simulation;
+
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.claim.ClaimCalls;
+import dev.lockstep.cluster.claim.ClaimedDisk;
+import dev.lockstep.cluster.claim.MountServerLink;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.qmp.BuildVersion;
+import dev.lockstep.qmp.QmpServer;
+import java.io.IOException;
+import java.util.Map;
+import java.util.Optional;
+import java.util.TreeMap;
+
+/// A host's mount server without a kernel: it has the real [ClaimedDisk]s, and outlives the service.
+public final class SimulatedMounts implements MountServerLink {
+    private final SimulatedHost host;
+
+    /// By the claim's ID.
+    private final Map<String, ClaimedDisk> disks = new TreeMap<>();
+
+    SimulatedMounts(SimulatedHost host) {
+        this.host = host;
+    }
+
+    /// Claims a volume, and returns its disk.
+    public ClaimedDisk map(String volume, boolean force) throws IOException, InterruptedException {
+        try (ClusterClient client = host.client()) {
+            VolumeClaim claim = client.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(volume, null, force));
+            ClaimedDisk disk = new ClaimedDisk(claim, host::client, host.network(), Site.EXPORT);
+            disks.put(claim.id(), disk);
+            disk.start();
+            return disk;
+        }
+    }
+
+    /// Closes a disk, and releases its volume.
+    public void unmap(String volume, ClaimedDisk disk) throws IOException, InterruptedException {
+        disk.close();
+        disks.values().remove(disk);
+        try (ClusterClient client = host.client()) {
+            var _ = client.call(ClaimCalls.RELEASE, new ClaimCalls.Release(volume, host.name(), false));
+        }
+    }
+
+    void powerOff() {
+        disks.values().forEach(ClaimedDisk::close);
+        disks.clear();
+    }
+
+    @Override
+    public Optional<Connection> connect() {
+        if (disks.isEmpty()) {
+            return Optional.empty();
+        }
+        QmpServer server = new QmpServer(BuildVersion.qmpVersion(), Time::now);
+        ClaimCalls.DEVICES
+                .serve(_ -> disks.entrySet().stream()
+                        .map(it ->
+                                new ClaimCalls.Device(it.getKey(), it.getValue().failure()))
+                        .toArray(ClaimCalls.Device[]::new))
+                .register(server);
+        ClaimCalls.REVOKE
+                .perform(it ->
+                        Optional.ofNullable(disks.get(it.claim())).ifPresent(disk -> disk.fail(ClaimedDisk.REVOKED)))
+                .register(server);
+        return Optional.of(Connection.to(server));
+    }
+}

@@ -1,0 +1,186 @@
+package dev.lockstep.cluster.simulation.scenario;
+
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.claim.ClaimCalls;
+import dev.lockstep.cluster.claim.ClaimedDisk;
+import dev.lockstep.cluster.procedure.DrainProcedure;
+import dev.lockstep.cluster.procedure.ShutdownProcedure;
+import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.simulation.SimulatedMounts;
+import dev.lockstep.cluster.simulation.SimulatedPool;
+import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Collection;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+
+/// The claims on mounted volumes, their fence, and the disks of their holders.
+class MountsTest {
+    private static final String[] ALL = {"alpha", "bravo", "charlie"};
+
+    private static SimulatedMounts mounts(VolumeSite cluster, String host) {
+        return cluster.site().host(host).mounts();
+    }
+
+    private static ClaimedDisk createOnAlpha(VolumeSite cluster) throws IOException, InterruptedException {
+        var _ = cluster.create(3);
+        ClaimedDisk disk = mounts(cluster, "alpha").map(VOLUME, false);
+        write(disk, 2);
+        var _ = cluster.awaitVolume("bravo", it -> "alpha".equals(it.primary()) && it.settled());
+        return disk;
+    }
+
+    @Test
+    void a_former_holder_cannot_write_after_its_successor_has_released_the_volume() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk stale = createOnAlpha(cluster);
+            assertRejected("held by alpha", () -> mounts(cluster, "bravo").map(VOLUME, false));
+            cluster.kill("alpha");
+            cluster.site().topology().setCut("alpha", SimulatedEtcd.EXTERNAL, true);
+            Task<Boolean> late = Task.start("late write", () -> {
+                stale.write(3 * 4096, ByteBuffer.allocate(4096), WriteFlag.DURABLE);
+                return true;
+            });
+            ClaimedDisk taken = mounts(cluster, "bravo").map(VOLUME, true);
+            write(taken, 3);
+            mounts(cluster, "bravo").unmap(VOLUME, taken);
+
+            // Without etcd, alpha's catalog still shows its claim.
+            cluster.start("alpha");
+            assertRejected(ClaimedDisk.REVOKED, () -> late.await(Duration.ofMinutes(2), "it hangs"));
+            try (BlockDevice plain = cluster.open("charlie")) {
+                write(plain, 4);
+            }
+            cluster.site().topology().repairLinks();
+            var _ = await(() -> VolumeClaim.all(cluster.site().host("alpha").catalog()), Collection::isEmpty);
+            assertWritten(mounts(cluster, "alpha").map(VOLUME, false), 1, 2, 3, 4);
+        });
+    }
+
+    @Test
+    void an_idle_device_stays_disabled_when_its_host_gets_the_volume_back() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk first = createOnAlpha(cluster);
+            ClaimedDisk second = mounts(cluster, "bravo").map(VOLUME, true);
+            ClaimedDisk third = mounts(cluster, "alpha").map(VOLUME, true);
+            assertRejected(ClaimedDisk.REVOKED, () -> write(first, 3));
+            assertRejected(ClaimedDisk.REVOKED, () -> write(second, 3));
+            mounts(cluster, "bravo").unmap(VOLUME, second);
+            write(third, 3);
+        });
+    }
+
+    @Test
+    void a_device_waits_through_a_long_outage_and_a_full_pool() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            cluster.kill("bravo", "charlie");
+            Task<Boolean> waiting = startWrite(disk, 3);
+            assertFalse(waiting.join(Duration.ofMinutes(8)));
+            cluster.kill("alpha");
+            assertFalse(waiting.join(Duration.ofMinutes(8)));
+            cluster.start(ALL);
+            assertTrue(waiting.await(Duration.ofMinutes(2), "it hangs"));
+            var _ = cluster.awaitVolume("alpha", VolumeStatus::settled);
+
+            cluster.site().hosts().forEach(it -> it.setDisk(SimulatedPool.Condition.FULL));
+            waiting = startWrite(disk, 100);
+            assertFalse(waiting.join(Duration.ofSeconds(30)));
+            cluster.site().hosts().forEach(it -> it.setDisk(SimulatedPool.Condition.WORKING));
+            assertTrue(waiting.await(Duration.ofMinutes(5), "it hangs"));
+            assertWritten(disk, 1, 2, 3, 100);
+        });
+    }
+
+    private static Task<Boolean> startWrite(BlockDevice disk, int block) {
+        return Task.start("write", () -> {
+            write(disk, block);
+            return true;
+        });
+    }
+
+    @Test
+    void unflushed_writes_that_are_lost_while_the_service_is_down_fail_the_device() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            String member = cluster.create(1).getFirst();
+            String holder = member.equals("alpha") ? "bravo" : "alpha";
+            ClaimedDisk disk = mounts(cluster, holder).map(VOLUME, false);
+            // The power cut keeps each of them only by chance.
+            for (int block = 2; block < 60; block++) {
+                disk.write(block * 4096L, ByteBuffer.allocate(4096).put(0, (byte) 1), WriteFlag.NONE);
+            }
+            cluster.kill(holder);
+            cluster.site().host(member).powerOff();
+            cluster.start(member, holder);
+            assertRejected("lost writes", disk::flush);
+            cluster.awaitAttention(member, "its device has failed");
+            mounts(cluster, holder).unmap(VOLUME, disk);
+            write(mounts(cluster, holder).map(VOLUME, false), 2);
+        });
+    }
+
+    @Test
+    void a_recovery_from_an_outdated_copy_fails_the_device() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            cluster.kill("charlie");
+            write(disk, 3);
+            var _ = cluster.awaitVolume("alpha", it -> it.inSync() == 2);
+            Time.sleep(Duration.ofSeconds(20));
+            cluster.kill("alpha", "bravo");
+            cluster.start("charlie");
+            Time.sleep(Duration.ofSeconds(20));
+            var _ = cluster.on("charlie").recover(VOLUME, "charlie", true);
+            cluster.start("alpha");
+            assertRejected("lost writes", () -> startWrite(disk, 4).await(Duration.ofMinutes(2), "it hangs"));
+        });
+    }
+
+    @Test
+    void nothing_overwrites_the_volume_of_a_holder_that_does_not_respond() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            ClusterClient bravo = cluster.on("bravo");
+            var _ = bravo.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@old"), false, false, false));
+            cluster.kill("alpha");
+            cluster.awaitAttention("bravo", "does not report its mounts");
+            String held = "held by alpha";
+            assertRejected(held, () -> bravo.delete(VOLUME, true));
+            assertRejected(
+                    held,
+                    () -> bravo.call(SnapshotCalls.REVERT, new SnapshotCalls.Revert("vm1@old", false, false, false)));
+            assertRejected(
+                    held,
+                    () -> bravo.call(
+                            SnapshotCalls.CREATE,
+                            new SnapshotCalls.Create(List.of("vm1@restore"), false, false, true)));
+            assertRejected(held, () -> bravo.call(ClaimCalls.RELEASE, new ClaimCalls.Release(VOLUME, null, false)));
+            assertRejected(held, () -> new ShutdownProcedure(bravo, false, _ -> {}).run(Duration.ZERO));
+            assertRejected(held, () -> new DrainProcedure(bravo, "alpha", _ -> {}).remove(false));
+            assertRejected(held, () -> cluster.open("bravo"));
+
+            // The device must not reach another volume with the same name.
+            var _ = bravo.call(ClaimCalls.RELEASE, new ClaimCalls.Release(VOLUME, null, true));
+            bravo.delete(VOLUME, true);
+            var _ = bravo.create(VOLUME, VolumeSite.VOLUME_BYTES, 2);
+            cluster.start("alpha");
+            assertRejected(ClaimedDisk.REVOKED, () -> write(disk, 3));
+        });
+    }
+}
