@@ -1,7 +1,7 @@
 # The requests of guest-helper for a domain's definition. guest-hook reads this file too.
 #
 # A revision is the checksum of libvirt's file of a definition. UUID.stored has the last revision that the cluster has stored.
-records=/var/lib/lockstep-guests locks=/run/lockstep-guests
+records=/var/lib/lockstep-guests
 
 definition_file() { grep -lsxF "  <uuid>$uuid</uuid>" /etc/libvirt/qemu/*.xml | head -n 1; }
 revision() { sha256sum 2>/dev/null <"$(definition_file)" | cut -c -64; }
@@ -10,19 +10,8 @@ stored_revision() { cat "$records/$uuid.stored" 2>/dev/null; }
 # Durably replaces a file, whose mode is $2, with the input.
 write_file() { mkdir -p "${1%/*}" && install -m "$2" /dev/stdin "$1.$$" && sync "$1.$$" && mv -f "$1.$$" "$1" && sync "${1%/*}"; }
 
-# AppArmor lets libvirt run a file in this directory, but not the target of a link. libvirt looks for hooks when it reloads.
-install_hook() (
-  hook=/etc/libvirt/hooks/qemu.d/lockstep-guests program=${0%/*}/guest-hook
-  mkdir -p -m 700 "$locks" && exec 9>"$locks/hook" && flock 9 || exit
-  [ ! -x "$hook" ] || exit 0
-  printf '%s\n' '#!/bin/sh' "[ ! -e $program ] || exec /bin/bash $program \"\$@\"" | write_file "$hook" 644 && chmod 755 "$hook" || exit
-  for unit in libvirtd virtqemud; do
-    ! systemctl -q is-active "$unit" || timeout 30 systemctl reload "$unit" || { rm -f "$hook"; die "cannot reload $unit for the hook $hook"; }
-  done
-)
-
 # libvirt does not sync its directory. A power failure could bring an older definition back, which would then replace the stored one.
-mark-stored() { sync /etc/libvirt/qemu && install_hook && head -n 1 | write_file "$records/$uuid.stored" 600; }
+mark-stored() { sync /etc/libvirt/qemu && head -n 1 | write_file "$records/$uuid.stored" 600; }
 
 keep_definition() {
   local xml
@@ -67,8 +56,6 @@ follow() {
   trap 'rm -rf "$stamps"' EXIT
   files=("/etc/libvirt/qemu/$name.xml" "/run/libvirt/qemu/$name.xml" "$(tpm_file 2.0)" "$(tpm_file 1.2)" "" "/var/lib/libvirt/qemu/snapshot/$name")
   exec < <(add_renames /etc/libvirt/qemu /run/libvirt/qemu)
-  # This lock shows guest-hook that the domain is a guest of this host.
-  [[ $uuid =~ ^[0-9a-f-]{36}$ ]] && mkdir -p -m 700 "$locks" && exec 9>"$locks/$uuid" && flock -s 9 || return
   while :; do
     for index in "${!files[@]}"; do
       [[ $index != [23] || ! -e $gates/$uuid ]] || continue

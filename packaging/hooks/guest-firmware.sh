@@ -1,5 +1,5 @@
 # The requests of guest-helper for a domain's TPM and UEFI variables. guest-hook reads this file too.
-tpms=/var/lib/libvirt/swtpm gates=/run/lockstep-tpm
+tpms=/var/lib/libvirt/swtpm gates=/run/lockstep-tpm locks=/run/lockstep-guests
 
 tpm_file() { [ "$1" = 1.2 ] && echo "$tpms/$uuid/tpm1.2/tpm-00.permall" || echo "$tpms/$uuid/tpm2/tpm2-00.permall"; }
 
@@ -45,6 +45,17 @@ qmp() {
   echo "$reply"
 }
 
+# AppArmor lets libvirt run a file in this directory, but not the target of a link. libvirt looks for hooks when it reloads.
+install_hook() (
+  hook=/etc/libvirt/hooks/qemu.d/lockstep-guests program=${0%/*}/guest-hook
+  mkdir -p -m 700 "$locks" && exec 9>"$locks/hook" && flock 9 || exit
+  [ ! -x "$hook" ] || exit 0
+  printf '%s\n' '#!/bin/sh' "[ \"\$2\" != restore ] || [ ! -e $program ] || exec /bin/bash $program" | write_file "$hook" 644 && chmod 755 "$hook" || exit
+  for unit in libvirtd virtqemud; do
+    ! systemctl -q is-active "$unit" || timeout 30 systemctl reload "$unit" || { rm -f "$hook"; die "cannot reload $unit for the hook $hook"; }
+  done
+)
+
 # libvirt has no block job for the flash, so this runs QEMU's mirror.
 # The file is renamed before QEMU leaves it, so that no release can copy it over the newer volume.
 # Without discard, QEMU does not zero the target first. Its reconnect delay is that of the <nvram> element.
@@ -53,6 +64,7 @@ switch-nvram() {
   IFS= read -r path && read -r volume && IFS= read -r socket && lock_nvram || return
   [[ $volume$socket != *[\"\\]* ]] || die "the volume's name or the socket's path is invalid"
   status=$(status_file) && [ "$(nvram_file "$status")" = "$path" ] || return 0
+  install_hook || return
   # The guest's TPM waits during this request, so a switch that is complete must not depend on libvirt or on QEMU's monitor.
   [[ -e $path || -e $path.replacing || ! -e $path.replaced ]] || return 0
   while ((SECONDS < 20)); do

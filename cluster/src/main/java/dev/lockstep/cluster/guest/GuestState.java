@@ -97,6 +97,8 @@ final class GuestState {
         }
         boolean pushes = !applied || before.next().isEmpty();
         if (pushes) {
+            // If the guest leaves before the copy below, the cluster's own change must not count as an operator's.
+            markStored(stored, before, "");
             libvirt.define(stored.uuid(), stored.xml());
         }
         Inspection seen =
@@ -145,10 +147,21 @@ final class GuestState {
                             media),
                     observe(old, known.filter(LocalState::replaced).isPresent(), seen, next, live, paused, foreign));
         });
-        if (current[0] && !seen.revision().equals(seen.storedRevision())) {
-            libvirt.markStored(stored.uuid(), seen.revision());
+        if (current[0]) {
+            markStored(stored, seen, seen.revision());
         }
         return current[0];
+    }
+
+    /// Only logs a failure, because a guest must be able to start on and to leave a host whose system disk is full.
+    private void markStored(Definition guest, Inspection seen, String revision) {
+        try {
+            if (!revision.equals(seen.storedRevision())) {
+                libvirt.markStored(guest.uuid(), revision);
+            }
+        } catch (IOException e) {
+            LOG.warn("{}: cannot record on this host that its definition is stored: {}", guest.name(), e.getMessage());
+        }
     }
 
     /// @param paused whether an instance that has a file of UEFI variables is not running

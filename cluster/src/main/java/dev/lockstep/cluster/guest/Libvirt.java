@@ -94,8 +94,7 @@ public interface Libvirt {
     /// Makes a domain persistent, and disables libvirt's autostart for it.
     void define(String uuid, String xml) throws IOException;
 
-    /// Durably records that the cluster has stored an [Inspection#revision]. While the domain is [followed][#follow],
-    /// libvirt starts it with no other one.
+    /// Durably records that the cluster has stored an [Inspection#revision]. An empty one clears the record.
     void markStored(String uuid, String revision) throws IOException;
 
     /// Returns the paths of the files from [Verb#KEEP_DEFINITION] that the operator has not deleted, in order. Each

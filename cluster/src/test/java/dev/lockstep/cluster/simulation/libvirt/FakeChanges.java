@@ -16,7 +16,6 @@ final class FakeChanges implements Libvirt.Changes {
     private int definitionChanges = -1;
     private int firmwareChanges = -1;
     private int checks;
-    private boolean closed;
 
     /// @param answers whether the helper is running
     FakeChanges(FakeDaemon daemon, FakeDomain domain, BooleanSupplier answers) {
@@ -57,12 +56,6 @@ final class FakeChanges implements Libvirt.Changes {
         daemon.changed.signal();
     }
 
-    boolean isOpen() {
-        return !closed && answers.getAsBoolean();
-    }
-
     @Override
-    public void close() {
-        closed = true;
-    }
+    public void close() {}
 }

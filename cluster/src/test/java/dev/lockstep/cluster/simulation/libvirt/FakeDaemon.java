@@ -77,12 +77,6 @@ final class FakeDaemon {
     /// Boots a domain, or resumes its saved memory.
     FakeInstance start(String uuid) throws IOException, InterruptedException {
         FakeDomain domain = domain(uuid);
-        require(
-                domain.follower == null
-                        || !domain.follower.isOpen()
-                        || domain.storedRevision.isEmpty()
-                        || domain.storedRevision.equals(domain.revision()),
-                "its changed definition is not replicated yet");
         FakeInstance saved = domain.saved;
         DomainText text = saved != null
                 ? saved.definition().withNvramOf(known(uuid))

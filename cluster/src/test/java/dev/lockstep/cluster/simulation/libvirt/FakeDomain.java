@@ -26,10 +26,6 @@ final class FakeDomain {
     boolean hasSnapshots;
     String storedRevision = "";
 
-    /// The last connection that has followed it.
-    @Nullable
-    FakeChanges follower;
-
     /// Whether a migration is copying its memory.
     boolean migrating;
 

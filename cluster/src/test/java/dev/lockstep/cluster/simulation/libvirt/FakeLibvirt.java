@@ -41,6 +41,10 @@ public final class FakeLibvirt implements Libvirt {
     private FakeMigration.@Nullable Receiver receiver;
     private boolean available = true;
     private boolean failsNvramSwitch;
+
+    /// Whether [#markStored] fails.
+    boolean hasFullDisk;
+
     private boolean departing;
     private boolean stopping;
 
@@ -183,6 +187,9 @@ public final class FakeLibvirt implements Libvirt {
 
     @Override
     public void markStored(String uuid, String revision) throws IOException {
+        if (hasFullDisk) {
+            throw new IOException("No space left on device");
+        }
         command(() -> daemon.domain(uuid).storedRevision = revision);
     }
 
@@ -308,8 +315,7 @@ public final class FakeLibvirt implements Libvirt {
 
     @Override
     public Changes follow(String uuid, String name) throws IOException {
-        return firmwareRequest(
-                () -> daemon.domain(uuid).follower = new FakeChanges(daemon, daemon.domain(uuid), this::answers));
+        return firmwareRequest(() -> new FakeChanges(daemon, daemon.domain(uuid), this::answers));
     }
 
     @Override

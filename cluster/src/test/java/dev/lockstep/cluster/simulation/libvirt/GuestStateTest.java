@@ -187,13 +187,13 @@ class GuestStateTest {
     }
 
     @Test
-    void a_changed_definition_does_not_start_before_it_is_stored() throws IOException {
+    void a_guest_fails_over_to_a_host_that_cannot_record_its_revision() throws IOException {
         GuestSite.run(site -> {
-            site.stop(VM);
-            site.alpha.libvirt().edit(VM, xml -> xml.replace("<acpi/>", "<acpi/><apic/>"));
-            assertRejected("not replicated yet", () -> site.alpha.libvirt().start(VM));
-            site.awaitHealthy();
-            assertTrue(site.alpha.libvirt().start(VM).definition().xml().contains("<apic/>"));
+            site.bravo.libvirt().hasFullDisk = true;
+            site.charlie.libvirt().hasFullDisk = true;
+            site.alpha.powerOff();
+            CountingGuest _ = site.awaitBoot(VM, 2);
+            site.alpha.start();
         });
     }
 

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.simulation.libvirt;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -250,21 +251,20 @@ public abstract class LibvirtContract {
     }
 
     @Test
-    protected void a_followed_domain_starts_only_with_its_stored_definition() throws Exception {
+    protected void a_domain_starts_before_its_changed_definition_is_stored() throws Exception {
         withDomain((machines, libvirt, uuid) -> {
             String stored = libvirt.inspect(uuid).revision();
             libvirt.markStored(uuid, stored);
             libvirt.define(uuid, xml(machines).replace("delay='1'", "delay='2'"));
             Inspection changed = libvirt.inspect(uuid);
             assertEquals(stored, changed.storedRevision());
-            libvirt.run(Verb.START, uuid);
-            libvirt.run(Verb.DESTROY, uuid);
+            assertNotEquals(stored, changed.revision());
             try (Changes changes = libvirt.follow(uuid, NAME)) {
                 Set<Report> _ = check(changes);
-                assertFails("not replicated yet", () -> libvirt.run(Verb.START, uuid));
-                libvirt.markStored(uuid, changed.revision());
                 libvirt.run(Verb.START, uuid);
             }
+            libvirt.markStored(uuid, "");
+            assertEquals("", libvirt.inspect(uuid).storedRevision());
         });
     }
 
