@@ -2,11 +2,13 @@ package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.unix.Descriptor;
 import dev.lockstep.unix.Syscall;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.lang.foreign.Arena;
+import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
@@ -24,6 +26,8 @@ record DeviceNode(String path, String owner) {
 
     private static final int O_EXCL = 0200;
     private static final int EBUSY = 16;
+    private static final int S_IFMT = 0170000;
+    private static final int S_IFBLK = 0060000;
 
     /// Allows for udev, which opens a device briefly after each change.
     private static final Duration BUSY_TIMEOUT = Duration.ofSeconds(3);
@@ -34,10 +38,16 @@ record DeviceNode(String path, String owner) {
 
     /// Returns the device that has a path now.
     static DeviceNode at(String path) throws IOException {
+        Path owner = attribute(path, path.startsWith(NBD) ? "pid" : "loop/backing_file");
         try {
-            return new DeviceNode(
-                    path, Files.readString(attribute(path, path.startsWith(NBD) ? "pid" : "loop/backing_file")));
+            return new DeviceNode(path, Files.readString(owner));
         } catch (NoSuchFileException _) {
+            return new DeviceNode(path, "");
+        } catch (IOException e) {
+            // An attribute that is removed during the read returns ENODEV.
+            if (Files.exists(owner)) {
+                throw e;
+            }
             return new DeviceNode(path, "");
         }
     }
@@ -78,12 +88,16 @@ record DeviceNode(String path, String owner) {
         }
     }
 
-    /// Rejects a device that a process has open, or that is mounted in any namespace.
+    /// Rejects a device that a process or a loop device has open, or that is mounted in any namespace.
     void requireUnused() throws IOException, InterruptedException {
-        for (Deadline deadline = Deadline.after(BUSY_TIMEOUT); hasExclusiveUser() || hasOpenFile(); ) {
+        awaitUnused(() -> hasExclusiveUser() || hasOpenFile() || backsLoopDevice());
+    }
+
+    private void awaitUnused(Task.Work<Boolean> isUsed) throws IOException, InterruptedException {
+        for (Deadline deadline = Deadline.after(BUSY_TIMEOUT); isUsed.run(); ) {
             if (!deadline.pause(POLL_INTERVAL)) {
                 throw new IOException(
-                        "%s is still in use; stop the program or the container that has it, and repeat the command"
+                        "%s is still in use; stop the program or the container that has it, or unmount its partitions, and repeat the command"
                                 .formatted(path));
             }
         }
@@ -99,7 +113,18 @@ record DeviceNode(String path, String owner) {
         }
     }
 
-    /// Compares the links' texts, because following them could hang on another file system.
+    /// `mount -o offset=` creates such a device, which has no exclusive claim.
+    private boolean backsLoopDevice() throws IOException {
+        try (DirectoryStream<Path> loops = Files.newDirectoryStream(Path.of("/sys/block"), "loop*")) {
+            for (Path loop : loops) {
+                if (at("/dev/" + loop.getFileName()).owner.strip().equals(path)) {
+                    return true;
+                }
+            }
+            return false;
+        }
+    }
+
     private boolean hasOpenFile() {
         return ProcessHandle.allProcesses().anyMatch(process -> {
             try (Stream<Path> links = Files.list(Path.of("/proc/%d/fd".formatted(process.pid())))) {
@@ -110,9 +135,12 @@ record DeviceNode(String path, String owner) {
         });
     }
 
+    /// A container may have the device under another name. Links outside `/dev` are not followed, which could hang.
     private boolean leadsHere(Path link) {
         try {
-            return Files.readSymbolicLink(link).toString().equals(path);
+            return Files.readSymbolicLink(link).startsWith("/dev")
+                    && ((int) Files.getAttribute(link, "unix:mode") & S_IFMT) == S_IFBLK
+                    && Files.getAttribute(link, "unix:rdev").equals(Files.getAttribute(Path.of(path), "unix:rdev"));
         } catch (IOException _) {
             return false;
         }
@@ -124,6 +152,8 @@ record DeviceNode(String path, String owner) {
             NbdDriver.disconnect(nbdIndex());
         } else {
             Programs.run("losetup", "--detach", path);
+            // The kernel defers the removal until the last user has closed the device and its cache is written.
+            awaitUnused(this::exists);
         }
     }
 }
