@@ -148,6 +148,7 @@ class MountsIT {
         String full =
                 alpha.run("head -c 8M /dev/urandom >/srv/logs/big; sync -f /srv/logs; rm /srv/logs/big; echo " + used);
         alpha.eventually("sync -f /srv/logs; fstrim /srv/logs; ((%s < %s - 4))".formatted(used, full));
+        alpha.run("echo cached >/srv/logs/last; lockstep volume unmount logs --force; %s; grep cached /srv/logs/last".formatted(mount));
         alpha.run("umount /srv/logs; lockstep volume delete logs");
     }
 

@@ -199,7 +199,7 @@ final class MountCommands {
         @Option(
                 names = "--force",
                 description =
-                        "Do not wait for an unavailable volume. With `unmap`, also release it from a lost host. Writes that were not flushed are lost.")
+                        "Wait at most 10 s for the volume. With `unmap`, also release it from a lost host. Writes that were not flushed are lost.")
         private boolean force;
 
         final int detach(boolean unmount) throws IOException, InterruptedException {

@@ -95,6 +95,14 @@ record FileSystem(String device) {
         }
     }
 
+    /// Writes and flushes what the kernel has cached for the file system and the device.
+    void sync() throws IOException, InterruptedException {
+        for (MountTable.Entry mount : mounts()) {
+            Programs.run("sync", "--file-system", mount.path());
+        }
+        Programs.run("sync", device);
+    }
+
     /// Grows the file system to the size of its device, and returns false if it is not mounted.
     boolean grow() throws IOException, InterruptedException {
         Optional<MountTable.Entry> mount = reachableMount();

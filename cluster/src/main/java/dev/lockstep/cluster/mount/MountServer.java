@@ -47,6 +47,7 @@ public final class MountServer implements AutoCloseable {
     /// Allows for the programs that use a mount, which systemd may be stopping at the same time.
     private static final Duration STOP_TIMEOUT = Duration.ofSeconds(100);
 
+    private static final Duration FORCED_SYNC_TIMEOUT = Duration.ofSeconds(10);
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);
 
     private final MountHost host;
@@ -267,8 +268,7 @@ public final class MountServer implements AutoCloseable {
                     .formatted(before.directories().getFirst()));
         }
         if (request.force()) {
-            // This also ends an earlier operation that waits for the volume.
-            mapping.fail("it was detached with --force");
+            disable(mapping);
         }
         boolean everywhere =
                 request.force() || List.of(before.source(), before.device()).contains(request.target());
@@ -287,6 +287,20 @@ public final class MountServer implements AutoCloseable {
             }
             return new MountCalls.Attachment[] {after};
         });
+    }
+
+    /// Fails a device, after saving its cached writes if the volume is available.
+    private static void disable(Mapping mapping) throws InterruptedException {
+        Task<Nothing> sync = Task.onDisk(() -> {
+            if (mapping.node().isPresent()) {
+                mapping.fileSystem().sync();
+            }
+            return Call.NOTHING;
+        });
+        boolean _ = sync.join(FORCED_SYNC_TIMEOUT);
+        // This ends the sync, which keeps the mount busy, and any earlier operation that waits for the volume.
+        mapping.fail("it was detached with --force");
+        boolean _ = sync.join(FORCED_SYNC_TIMEOUT);
     }
 
     private ClaimCalls.Device[] listDevices() throws IOException {
@@ -358,10 +372,7 @@ public final class MountServer implements AutoCloseable {
                     throw e;
                 }
                 if (!deadline.pause(RETRY_INTERVAL)) {
-                    for (MountTable.Entry mount : mapping.mounts()) {
-                        Programs.run("sync", "--file-system", mount.path());
-                    }
-                    Programs.run("sync", mapping.fileSystem().device());
+                    mapping.fileSystem().sync();
                     throw e;
                 }
             }
