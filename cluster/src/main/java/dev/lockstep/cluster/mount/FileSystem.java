@@ -134,6 +134,13 @@ record FileSystem(String device) {
         return Optional.of(process);
     }
 
+    /// Ends a freeze whose process was killed with an earlier mount server, if there is one.
+    static void thawAbandoned(MountTable.Entry mount) throws IOException, InterruptedException {
+        if (MountTable.isVisible(mount)) {
+            var _ = Programs.finish(Programs.start("fsfreeze", "--unfreeze", mount.path()));
+        }
+    }
+
     /// Ends a freeze, and fails unless it has lasted until now.
     static void thaw(Process freeze) throws IOException, InterruptedException {
         Programs.Result result = Programs.finish(freeze);

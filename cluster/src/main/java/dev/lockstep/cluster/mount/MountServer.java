@@ -77,7 +77,7 @@ public final class MountServer implements AutoCloseable {
     }
 
     /// Starts the server, and returns when it listens. The host's service need not be running.
-    public static MountServer start(MountHost host) throws IOException {
+    public static MountServer start(MountHost host) throws IOException, InterruptedException {
         if (Libc.call("geteuid") != 0) {
             throw new IOException("the mount server needs root; run the command as root");
         }
@@ -87,8 +87,14 @@ public final class MountServer implements AutoCloseable {
         int _ = Libc.call("umask", 0077);
         MountServer server = new MountServer(host, Files.createDirectories(directory.resolve("devices")));
         server.loadRemains();
+        List<Mapping> remains = List.copyOf(server.mappings.values());
         server.listen(directory);
         int _ = Libc.call("umask", 0022);
+        for (Mapping mapping : remains) {
+            for (MountTable.Entry mount : mapping.mounts()) {
+                FileSystem.thawAbandoned(mount);
+            }
+        }
         return server;
     }
 
