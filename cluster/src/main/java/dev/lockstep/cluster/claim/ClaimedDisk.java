@@ -298,6 +298,9 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
         UnflushedWrites.Write write =
                 new UnflushedWrites.Write(offset, source.remaining(), source, flags.contains(WriteFlag.FUA));
         try (var _ = writeOrder.exclusive(offset, write.length())) {
+            if (unflushed.needsFlushBefore(write)) {
+                flush();
+            }
             execute(it -> {
                 int[] checksums = unflushed.begin(write);
                 it.write(offset, source.duplicate(), flags);

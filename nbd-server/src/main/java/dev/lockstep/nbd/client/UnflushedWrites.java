@@ -136,9 +136,21 @@ public final class UnflushedWrites {
         }
     }
 
+    /// Whether a write would be unverifiable without a flush before it, because it overlaps a piece with other bounds.
+    public boolean needsFlushBefore(Write write) {
+        lock.lock();
+        try {
+            return !pieces.isEmpty() && !markPending(write, null);
+        } finally {
+            lock.unlock();
+        }
+    }
+
     /// Lets the pieces that a write replaces have either content. Returns false if it overlaps one with other bounds.
-    private boolean markPending(Write write, int[] checksums) {
-        for (int index = 0; index < checksums.length; index++) {
+    ///
+    /// @param checksums null to compare only the bounds
+    private boolean markPending(Write write, int @Nullable [] checksums) {
+        for (int index = 0; index < write.pieceCount(); index++) {
             long offset = write.pieceOffset(index);
             int length = write.pieceLength(index);
             Map.Entry<Long, Piece> last = pieces.lowerEntry(offset + length);
@@ -147,7 +159,9 @@ public final class UnflushedWrites {
                 if (old.offset() != offset || old.length() != length) {
                     return false;
                 }
-                pieces.put(offset, new Piece(offset, length, old.checksum(), checksums[index], old.sequence()));
+                if (checksums != null) {
+                    pieces.put(offset, new Piece(offset, length, old.checksum(), checksums[index], old.sequence()));
+                }
             }
         }
         return true;

@@ -108,6 +108,18 @@ class MountsTest {
         });
     }
 
+    @Test
+    void overlapping_unflushed_writes_survive_a_crash_of_all_services() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            disk.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+            disk.write(0, ByteBuffer.allocate(1024), WriteFlag.NONE);
+            cluster.kill(ALL);
+            cluster.start(ALL);
+            write(disk, 3);
+        });
+    }
+
     private static Task<Boolean> startWrite(BlockDevice disk, int block) {
         return Task.start("write", () -> {
             write(disk, block);
