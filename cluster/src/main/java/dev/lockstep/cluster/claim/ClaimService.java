@@ -74,12 +74,23 @@ public final class ClaimService implements AutoCloseable {
         return List.of(
                 ClaimCalls.BEGIN.serve(it -> begin(it.name())),
                 ClaimCalls.CHECK.serve(this::check),
-                ClaimCalls.DEVICES.serve(it -> forward(ClaimCalls.DEVICES, it).orElse(new ClaimCalls.Device[0])),
+                ClaimCalls.DEVICES.serve(_ -> listDevices()),
                 ClaimCalls.GROW_DEVICE.serve(
                         it -> forward(ClaimCalls.GROW_DEVICE, it).orElse(unmounted)),
                 ClaimCalls.FREEZE.serve(it -> forward(ClaimCalls.FREEZE, it).orElse(unmounted)),
                 ClaimCalls.THAW.serve(it ->
                         forward(ClaimCalls.THAW, it).orElseThrow(() -> new IOException("the mount server has ended"))));
+    }
+
+    /// A release trusts an empty list, and a mount server whose socket was deleted still has its devices.
+    private ClaimCalls.Device[] listDevices() throws IOException, InterruptedException {
+        Optional<ClaimCalls.Device[]> devices = forward(ClaimCalls.DEVICES, Call.NOTHING);
+        if (devices.isEmpty()) {
+            for (String volume : VolumeClaim.heldBy(host.view().catalog(), host.name())) {
+                requireNoClients(volume);
+            }
+        }
+        return devices.orElse(new ClaimCalls.Device[0]);
     }
 
     /// Calls the mount server; the result is empty if none is running.

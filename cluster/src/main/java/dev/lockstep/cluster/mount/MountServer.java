@@ -256,7 +256,8 @@ public final class MountServer implements AutoCloseable {
             if (attachment.device().equals(target) || attachment.directories().contains(target)) {
                 return Optional.of(mapping);
             }
-            if (mapping.state().directories().contains(target)) {
+            if (mapping.state().directories().contains(target)
+                    && (unmounted.isEmpty() || attachment.directories().isEmpty())) {
                 unmounted = Optional.of(mapping);
             }
         }
