@@ -25,7 +25,7 @@ public interface MountServerLink {
 
     /// Returns the mount server's directory on the host that has this NBD socket.
     static Path directory(Path export) {
-        return export.equals(Path.of("/run/lockstep/cluster.sock")) ? SYSTEM_DIRECTORY : Path.of(export + ".mounts");
+        return export.startsWith("/run/lockstep") ? SYSTEM_DIRECTORY : Path.of(export + ".mounts");
     }
 
     /// Returns the link of a real host.

@@ -28,6 +28,8 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
             if (request.mkfs() != null || request.force() || options.contains("rw")) {
                 throw new IOException("it is read-only, so --mkfs, --force and the option rw do not apply");
             }
+            // It may be the disk of a guest, whose administrator must not gain privileges on the host.
+            options.addFirst("nosuid,nodev");
             options.add("ro");
         }
         if (request.directory() == null) {

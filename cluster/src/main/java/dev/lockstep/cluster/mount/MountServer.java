@@ -21,6 +21,7 @@ import dev.lockstep.unix.MountTable;
 import java.io.IOException;
 import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
+import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
@@ -82,6 +83,9 @@ public final class MountServer implements AutoCloseable {
             throw new IOException("the mount server needs root; run the command as root");
         }
         Path directory = Files.createDirectories(host.directory()).toRealPath();
+        if ((int) Files.getAttribute(host.directory(), "unix:uid", LinkOption.NOFOLLOW_LINKS) != 0) {
+            throw new IOException("%s does not belong to root; remove it".formatted(host.directory()));
+        }
         Files.setPosixFilePermissions(directory, PosixFilePermissions.fromString("rwxr-xr-x"));
         // No other user may connect to a socket, even briefly.
         int _ = Libc.call("umask", 0077);
