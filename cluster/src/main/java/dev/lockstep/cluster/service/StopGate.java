@@ -31,8 +31,7 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Delays the stop of this host while a guest or a mount on another host cannot write without it. systemd stops etcd
-/// after
-/// the service, so that waits too. Thread-safe.
+/// after the service, so that waits too. Thread-safe.
 ///
 /// A host announces that it is leaving before it asks the others, and withdraws if it is needed. Of two hosts that
 /// stop at once, at least one therefore sees the other's announcement. This needs no etcd, and stores nothing.
