@@ -138,7 +138,8 @@ class MountsIT {
     void only_an_empty_volume_is_formatted_and_xfs_grows_and_is_trimmed() {
         String device = alpha.run("lockstep volume create logs 512M >&2; lockstep volume map logs");
         alpha.run("echo data | dd of=%s bs=1M seek=300 conv=fsync".formatted(device));
-        assertRejected("still in use", alpha, "cp -a %s /dev/xvda; lockstep volume unmap logs 3</dev/xvda".formatted(device));
+        assertRejected(
+                "still in use", alpha, "cp -a %s /dev/xvda; lockstep volume unmap logs 3</dev/xvda".formatted(device));
         String mount = "lockstep volume mount logs /srv/logs --mkfs xfs";
         assertRejected("has data", alpha, mount);
         alpha.run("blkdiscard %s; %s".formatted(device, mount));
@@ -148,7 +149,8 @@ class MountsIT {
         String full =
                 alpha.run("head -c 8M /dev/urandom >/srv/logs/big; sync -f /srv/logs; rm /srv/logs/big; echo " + used);
         alpha.eventually("sync -f /srv/logs; fstrim /srv/logs; ((%s < %s - 4))".formatted(used, full));
-        alpha.run("echo cached >/srv/logs/last; lockstep volume unmount logs --force; %s; grep cached /srv/logs/last".formatted(mount));
+        alpha.run("echo cached >/srv/logs/last; lockstep volume unmount logs --force; %s; grep cached /srv/logs/last"
+                .formatted(mount));
         alpha.run("umount /srv/logs; lockstep volume delete logs");
     }
 
