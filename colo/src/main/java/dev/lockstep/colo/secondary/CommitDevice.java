@@ -48,8 +48,8 @@ final class CommitDevice implements BlockDevice {
         return disk.size();
     }
 
-    /// FUA takes a flush: a write survives a crash only after the commit of volatile buffers has ended, or after durable
-    /// buffers have recorded its drop.
+    /// FUA takes a flush: a write survives a crash only after the commit of volatile buffers has ended, or after
+    /// durable buffers have recorded its drop.
     @Override
     public Capabilities capabilities() {
         Capabilities below = disk.capabilities();

@@ -22,6 +22,7 @@ import dev.lockstep.cluster.backup.BackupSearch;
 import dev.lockstep.cluster.backup.ClusterRestore;
 import dev.lockstep.cluster.backup.Destination;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
@@ -287,8 +288,11 @@ class BackupsTest {
             backups.backUp(false);
             var _ = backups.client.call(
                     ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.VERIFICATION, VOLUME, null, false));
-            var _ = await(
-                    () -> backups.snapshots(Snapshot.Owner.BACKUP).toString(), it -> it.contains("the verification"));
+            // The pin lasts only for the comparison, which is shorter than the usual interval between polls.
+            Deadline deadline = Deadline.after(Duration.ofSeconds(10));
+            while (!backups.snapshots(Snapshot.Owner.BACKUP).toString().contains("the verification")) {
+                assertTrue(deadline.pause(Duration.ofMillis(1)));
+            }
             var _ = backups.client.call(VolumeCalls.DELETE, new VolumeCalls.Delete(VOLUME, false));
             backups.awaitHealthy();
         });

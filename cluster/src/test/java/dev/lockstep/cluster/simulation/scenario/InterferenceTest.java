@@ -56,11 +56,12 @@ class InterferenceTest {
         var _ = client.call(SnapshotCalls.DELETE, new SnapshotCalls.Delete(SNAPSHOT, false));
     }
 
-    /// Waits until a host has begun to copy a snapshot.
+    /// Waits until a host has begun to copy a snapshot. A fast copy can end between two polls.
     private static void awaitCopy(ClusterClient client) throws IOException, InterruptedException {
         Deadline deadline = Deadline.after(Duration.ofMinutes(1));
         while (client.call(HostCalls.REPORT, new HostCalls.Report(VOLUME)).snapshots().values().stream()
-                .allMatch(it -> it.incoming().isEmpty())) {
+                .allMatch(it -> it.incoming().isEmpty()
+                        && (it.usedBytes() == null || it.usedBytes().isEmpty()))) {
             assertTrue(deadline.pause(Duration.ofMillis(20)));
         }
     }
