@@ -84,8 +84,10 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         Host unfit = othersThan(dead).getFirst();
         List.of(dead, heir).forEach(host -> host.run("cp %s /opt/local.iso".formatted(UefiGuest.ISO)));
         Files.writeString(dead.file("root/data.xml"), GUIDE.get("<disk"));
-        dead.run("virsh desc vm1 --config --title draft; EDITOR='sed -i s/draft/edited/' "
-                + GUIDE.get("lockstep guest edit"));
+        dead.run("virsh desc vm1 --config --title draft");
+        dead.run(
+                "EDITOR='sed -i -e s/draft/edited/ -e /cache=/s/none/directsync/' " + GUIDE.get("lockstep guest edit"));
+        dead.run("virsh dumpxml --inactive vm1 | grep directsync; EDITOR='sed -i s/directsync/none/' virsh edit vm1");
         assertContains(
                 dead.attempt("EDITOR='sed -i s/vcpu/xx/' lockstep guest edit vm1")
                         .errors(),

@@ -54,8 +54,13 @@ public record DomainDisk(Xml disk, Path socket) {
     }
 
     /// Whether it has the reconnect delay of [#mirrorXml] for a disk that does not stop.
-    public boolean waitsWithoutLimit() {
+    private boolean waitsWithoutLimit() {
         return disk.get("source/reconnect", "delay").equals(UNLIMITED_DELAY);
+    }
+
+    /// Whether it is as a pivot to the [#mirrorXml] leaves a disk without an error policy.
+    public boolean isHalfMoved() {
+        return waitsWithoutLimit() && !hasErrorPolicy();
     }
 
     /// Whether its guest gets errors while the NBD server is down, although no error policy asks for that.

@@ -169,9 +169,10 @@ public final class GuestImport {
         List<String> _ = next.takeImportVolumes();
         for (DomainDisk disk : live.writableDisks()) {
             // A pivot, also that of an interrupted import, has changed only the source in the definition.
-            if (disk.volume().isEmpty() || disk.waitsWithoutLimit()) {
-                next.disk(disk.target()).ifPresent(DomainDisk::completeMove);
-            }
+            // The settings of a disk whose move is complete are the operator's.
+            next.disk(disk.target())
+                    .filter(it -> disk.volume().isEmpty() || it.isHalfMoved())
+                    .ifPresent(DomainDisk::completeMove);
         }
         for (DomainDisk disk : next.localDisks()) {
             String volume = volumes.get(disk.target());
