@@ -92,6 +92,11 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
                 dead.attempt("EDITOR='sed -i s/vcpu/xx/' lockstep guest edit vm1")
                         .errors(),
                 "is unchanged");
+        assertContains(
+                dead.attempt("EDITOR='sed -i -e /name.vm1./s/vm1/vm9/ -e /.uuid./d' lockstep guest edit vm1")
+                        .errors(),
+                "defined the new domain 'vm9'");
+        dead.run("virsh undefine --keep-nvram vm9");
         dead.run("""
             mkdir -p files; echo attached >files/word; mkfs.ext4 -q -d files data.raw 4M
             lockstep volume create data --from data.raw

@@ -2,12 +2,14 @@ package dev.lockstep.cluster.importer;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.DomainXml;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -32,6 +34,25 @@ record Virsh(String uuid, Path socket) {
 
     /// Runs `virsh edit` on this process's terminal.
     void edit() throws IOException, InterruptedException {
+        String before = next().text();
+        List<String> known = domains();
+        runEditor();
+        // For XML with another name and UUID, virsh defines a second domain.
+        Optional<String> added =
+                domains().stream().filter(it -> !known.contains(it)).findFirst();
+        if (added.isPresent() && next().text().equals(before)) {
+            throw new IOException(
+                    ("libvirt has defined the new domain %s instead, because a guest cannot change its name and UUID."
+                                    + " Do not start it; remove it with `virsh undefine --keep-nvram`")
+                            .formatted(Names.quote(added.get())));
+        }
+    }
+
+    private static List<String> domains() throws IOException, InterruptedException {
+        return execute("", "list", "--all", "--name").lines().toList();
+    }
+
+    private void runEditor() throws IOException, InterruptedException {
         ProcessBuilder builder = new ProcessBuilder("virsh", "-q", "-c", "qemu:///system", "edit", uuid).inheritIO();
         // Without a terminal, virsh exits with 0 although libvirt has rejected the XML.
         if (new ProcessBuilder("test", "-t", "0").inheritIO().start().waitFor() != 0) {
