@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Sorted;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.io.IOException;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -54,6 +55,12 @@ public record Definition(
 
     Definition withRestartAfter(int seconds) {
         return new Definition(name, uuid, xml, memoryBytes, volumes, seconds, media);
+    }
+
+    Definition withMoreVolumes(Set<String> more) {
+        Set<String> all = new HashSet<>(volumes);
+        all.addAll(more);
+        return new Definition(name, uuid, xml, memoryBytes, all, restartAfterSeconds, media);
     }
 
     /// Returns the definition for a guest whose disks go back in time.

@@ -8,6 +8,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// Carries out `guest-add` for a domain of this host's libvirt.
@@ -156,7 +157,8 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
             return catalog.redefine(
                     view,
                     known.get(),
-                    Definition.of(domain, old.restartAfterSeconds()),
+                    // The instance may still have a volume that the new definition lacks.
+                    Definition.of(domain, old.restartAfterSeconds()).withMoreVolumes(active ? old.volumes() : Set.of()),
                     (importsNvram ? local.withNvramFile(nvramFile) : local).redefined());
         });
     }

@@ -12,11 +12,13 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Site;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.Test;
@@ -183,6 +185,26 @@ class GuestStateTest {
             site.alpha.powerOff();
             assertTrue(site.awaitBoot(VM, 2).instance().definition().xml().contains("<apic/>"));
             site.alpha.start();
+        });
+    }
+
+    @Test
+    void a_volume_that_an_import_removes_stays_fenced_while_the_instance_has_it() throws IOException {
+        GuestSite.run(site -> {
+            String xml = site.alpha
+                    .libvirt()
+                    .definition(VM)
+                    .orElseThrow()
+                    .replaceFirst("<disk [^>]*><driver [^>]*><source [^>]*name=.vm1-vdb.*?</disk>", "");
+            Task<?> adding = Task.run("import", () -> {
+                try (ClusterClient client = site.alpha.client()) {
+                    var _ = client.call(GuestCalls.ADD, new GuestCalls.Add(VM, null, xml, false, 0));
+                }
+            });
+            while (!adding.join(Duration.ofMillis(1))) {
+                assertEquals(Optional.of(VM), site.alpha.catalog().guestOf("vm1-vdb"));
+            }
+            assertEquals(Optional.of(xml), site.alpha.libvirt().definition(VM));
         });
     }
 
