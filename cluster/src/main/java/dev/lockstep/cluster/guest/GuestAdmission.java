@@ -62,6 +62,10 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
         if (!guest.definition().uuid().equals(domain.uuid())) {
             throw new IOException("a guest of that name has another UUID; rename the domain, or remove that guest");
         }
+        requireHere(guest);
+    }
+
+    private void requireHere(Guest guest) throws IOException {
         if (!guest.host().equals(host.name())) {
             throw new IOException("it belongs to %s; run this command there".formatted(guest.host()));
         }
@@ -79,6 +83,10 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
         try {
             domain = state.parse(host.libvirt().describe(name));
         } catch (IOException e) {
+            Optional<Guest> known = catalog.guest(catalog.store().view(), name);
+            if (known.isPresent()) {
+                requireHere(known.get());
+            }
             throw new IOException(
                     "libvirt on %s: %s. Run this command on the host where the domain is defined"
                             .formatted(host.name(), e.getMessage()),

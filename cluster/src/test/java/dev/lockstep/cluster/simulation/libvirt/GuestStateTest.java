@@ -176,7 +176,6 @@ class GuestStateTest {
             site.alpha.libvirt().edit(VM, xml -> xml.replace("<acpi/>", "<acpi/><apic/>"));
             String xml = site.alpha.libvirt().definition(VM).orElseThrow();
             GuestCalls.ImportCheck check = new GuestCalls.ImportCheck(VM, null, false);
-            site.bravo.libvirt().define(xml);
             try (ClusterClient own = site.alpha.client();
                     ClusterClient other = site.bravo.client()) {
                 assertRejected("it belongs to alpha", () -> other.call(GuestCalls.IMPORT_CHECK, check));
