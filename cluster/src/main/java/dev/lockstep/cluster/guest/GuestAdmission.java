@@ -44,8 +44,16 @@ record GuestAdmission(GuestHost host, GuestCatalog catalog, GuestState state) {
 
     /// Rejects an import before it has copied anything, and returns the domain's UUID.
     String checkImport(String name, boolean vhostUser) throws IOException, InterruptedException {
-        DomainXml domain = describe(name);
         ClusterView view = catalog.current();
+        if (!LocalState.of(view, name).isAppliedOn(host.name())) {
+            try {
+                // The import stores libvirt's definition, which would undo a revert that libvirt has not received.
+                state.syncDefinition(name);
+            } catch (IOException _) {
+                // If libvirt rejects the stored definition, the import is the way to replace it.
+            }
+        }
+        DomainXml domain = describe(name);
         Feature.GUEST_STATE.require(view);
         if (vhostUser) {
             Feature.VHOST_USER.require(view);

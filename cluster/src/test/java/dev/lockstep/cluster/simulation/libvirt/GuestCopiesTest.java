@@ -77,6 +77,24 @@ class GuestCopiesTest {
     }
 
     @Test
+    void an_import_or_an_edit_directly_after_a_revert_begins_with_the_reverted_definition() throws IOException {
+        GuestSite.run(site -> {
+            snapshotAndChange(site);
+            site.alpha.libvirt().edit(VM, xml -> xml.replace("<os>", "<title>mistake</title><os>"));
+            site.stop(VM);
+            site.alpha.libvirt().setAvailable(false);
+            site.call(SnapshotCalls.REVERT, REVERT);
+            // The pauses between the host's attempts grow meanwhile.
+            Time.sleep(Duration.ofSeconds(20));
+            site.alpha.libvirt().setAvailable(true);
+            try (ClusterClient client = site.alpha.client()) {
+                var _ = client.call(GuestCalls.IMPORT_CHECK, new GuestCalls.ImportCheck(VM, null, false));
+            }
+            assertFalse(site.alpha.libvirt().definition(VM).orElseThrow().contains("mistake"));
+        });
+    }
+
+    @Test
     void each_return_to_an_earlier_state_has_a_new_generation_id() throws IOException {
         GuestSite.run(site -> {
             site.alpha
