@@ -124,7 +124,7 @@ public final class HostLink {
     /// Whether the next exchange is due at once.
     private final AtomicBoolean hurried = new AtomicBoolean();
 
-    /// Why the last exchange has failed; null if it has succeeded, or if no host has answered yet.
+    /// Why the last exchange has failed; null if it has succeeded, or if a few volumes wait for a first answer.
     private volatile @Nullable String fault;
 
     /// Whether the last exchange has failed, even if no host has answered yet.
@@ -144,7 +144,6 @@ public final class HostLink {
     private volatile boolean answered;
 
     // Used only by the link's thread.
-
     private @Nullable QmpClient client;
 
     /// When the last complete exchange began.
@@ -360,7 +359,7 @@ public final class HostLink {
         failing = true;
         sharesCommands = false;
         commands.retire();
-        fault = answered ? String.valueOf(cause.getMessage()) : null;
+        fault = answered || polls.size() >= CROWD_MIN ? String.valueOf(cause.getMessage()) : null;
         notifyEach(current, poll -> poll.listener.failed(cause));
     }
 

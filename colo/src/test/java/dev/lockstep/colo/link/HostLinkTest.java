@@ -2,9 +2,12 @@ package dev.lockstep.colo.link;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.Ports;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.nbd.Address;
@@ -63,6 +66,25 @@ class HostLinkTest {
             } finally {
                 polls.forEach(HostLink.Poll::close);
             }
+        }
+    }
+
+    @Test
+    void many_volumes_report_why_a_host_has_never_answered() {
+        Member member = new Member("a", "127.0.0.1:1", "127.0.0.1:" + Ports.free());
+        List<Peer> peers = IntStream.range(0, HostLink.CROWD_MIN)
+                .mapToObj(it -> Peer.of(member, "v" + it, "", PairTls.NONE))
+                .toList();
+        List<HostLink.Poll> polls = peers.stream()
+                .map(it -> HostLink.poll(it, "query", new Query(Json.object())))
+                .toList();
+        try {
+            await().untilAsserted(() -> {
+                IOException e = assertThrows(IOException.class, () -> HostLink.requireReachable(peers.getFirst()));
+                assertTrue(String.valueOf(e.getMessage()).contains("refused"), e::getMessage);
+            });
+        } finally {
+            polls.forEach(HostLink.Poll::close);
         }
     }
 
