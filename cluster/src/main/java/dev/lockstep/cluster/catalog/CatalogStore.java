@@ -24,6 +24,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
 import java.util.regex.Matcher;
@@ -72,6 +73,7 @@ public final class CatalogStore implements AutoCloseable {
     private final String host;
     private final EtcdClient.Mirror mirror;
     private final ViewListeners listeners = new ViewListeners();
+    private final List<Runnable> immediateListeners = new CopyOnWriteArrayList<>();
 
     /// Admits one transaction at a time, because a host has one receipt.
     private final Semaphore writing = new Semaphore(1, true);
@@ -188,6 +190,7 @@ public final class CatalogStore implements AutoCloseable {
             change.run();
         }
         changed.signal();
+        immediateListeners.forEach(Runnable::run);
     }
 
     private @Nullable Note fault(Catalog catalog, Map<String, Presence> online) {
@@ -262,9 +265,14 @@ public final class CatalogStore implements AutoCloseable {
         return !CONNECTING.equals(outage);
     }
 
-    /// Adds a listener that runs [after changes][ViewListeners] of the view, and must not block.
+    /// Adds a listener that runs [after changes][ViewListeners] of the view, and only wakes a loop.
     public void onChange(Runnable listener) {
         listeners.add(listener);
+    }
+
+    /// Adds a listener that runs at once after each change of the view, and must not block.
+    public void onEachChange(Runnable listener) {
+        immediateListeners.add(listener);
     }
 
     /// Waits until the view satisfies a condition, and returns whether it does.

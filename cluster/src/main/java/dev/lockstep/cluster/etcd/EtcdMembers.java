@@ -72,7 +72,7 @@ public final class EtcdMembers {
         isManaged = certificates != null && certificates.endsWith(EtcdMember.DIRECTORY);
         if (isManaged) {
             follow();
-            host.store().onChange(this::follow);
+            host.store().onEachChange(this::follow);
         }
     }
 

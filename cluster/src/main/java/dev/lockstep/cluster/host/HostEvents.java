@@ -44,7 +44,7 @@ public final class HostEvents {
     public HostEvents(LocalHost host) {
         this.host = host;
         host.nodes().onPromotion(this::recordPromotion);
-        host.store().onChange(this::recordChanges);
+        host.store().onEachChange(this::recordChanges);
         recordChanges();
     }
 

@@ -94,8 +94,8 @@ public final class SnapshotService implements AutoCloseable {
     /// Begins to serve the exports and to follow the catalog. It does not block.
     public void start() {
         host.nodes().serveOthers(clients, peers);
-        host.store().onChange(clients::dropDeleted);
-        host.store().onChange(peers::dropDeleted);
+        host.store().onEachChange(clients::dropDeleted);
+        host.store().onEachChange(peers::dropDeleted);
         cleaner.start();
         local.start();
         reverts.start();
