@@ -126,6 +126,7 @@ public record HostReport(
     ///     null from a host of release ab7866c3
     /// @param integrity that of its replica, as it was last seen running; null if that is unknown
     /// @param image the path of an image with data whose replica has no usable state; null if there is none
+    /// @param writer whether its clients were the last to write; null from release 8b517ea5 and earlier ones
     public record VolumeReport(
             int clients,
             @Nullable String failure,
@@ -133,10 +134,11 @@ public record HostReport(
             @Nullable NodeReport node,
             @Nullable Long rejectedSizeBytes,
             VolumeStatus.@Nullable Integrity integrity,
-            @Nullable String image) {
+            @Nullable String image,
+            @Nullable Boolean writer) {
         public VolumeReport(
                 int clients, @Nullable String failure, @Nullable String obstacle, @Nullable NodeReport node) {
-            this(clients, failure, obstacle, node, 0L, null, null);
+            this(clients, failure, obstacle, node, 0L, null, null, null);
         }
 
         private boolean rejects(long sizeBytes) {

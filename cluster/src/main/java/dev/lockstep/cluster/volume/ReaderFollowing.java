@@ -11,6 +11,7 @@ import dev.lockstep.colo.volume.ServedVolume;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 
 /// Finds the host that keeps reading a volume while no other host uses it, so that the primary role moves there.
@@ -54,7 +55,7 @@ final class ReaderFollowing {
         watch.recordAttempt(surveyNanos);
         Map<String, HostReport> reports = HostCalls.reports(host, view, volume, view::isOnline);
         List<String> users = reports.entrySet().stream()
-                .filter(it -> uses(it.getKey(), it.getValue(), volume))
+                .filter(it -> uses(it.getValue(), volume))
                 .map(Map.Entry::getKey)
                 .toList();
         boolean isComplete = reports.keySet().containsAll(view.online().keySet());
@@ -63,10 +64,11 @@ final class ReaderFollowing {
     }
 
     /// Whether a host has clients that are active, or that may resume their writes.
-    private boolean uses(String other, HostReport report, VolumeRecord volume) {
-        Optional<String> writer = host.nodes().served(name).flatMap(ServedVolume::writerHost);
-        return report.clients(volume) > 0
-                && (writer.equals(Optional.of(other))
+    private static boolean uses(HostReport report, VolumeRecord volume) {
+        HostReport.VolumeReport use = report.volumes().get(volume.id());
+        return use != null
+                && use.clients() > 0
+                && (!Objects.equals(use.writer(), false)
                         || report.io() == null
                         || report.io().containsKey(volume.id()));
     }

@@ -147,7 +147,8 @@ public final class VolumeWorker {
                         replica.report().orElse(null),
                         failure instanceof SizeRejectedException rejected ? rejected.sizeBytes() : 0L,
                         replica.integrity().report().orElse(null),
-                        replica.statelessImage()));
+                        replica.statelessImage(),
+                        host.nodes().isWriter(name)));
     }
 
     /// Whether this host serves the volume with an ID, with at least this size.

@@ -65,6 +65,36 @@ class ReaderFollowingTest {
     }
 
     @Test
+    void the_role_stays_with_a_writer_that_has_been_idle_since_the_role_followed_it() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(3);
+            String writer = hosts.get(1);
+            try (BlockDevice writing = cluster.open(writer)) {
+                for (int count = 0; count < 5; count++) {
+                    write(writing, 2);
+                    Time.sleep(Duration.ofSeconds(20));
+                }
+                assertEquals(writer, cluster.on(writer).volume(VOLUME).primary());
+                assertEquals(writer, primaryAfterReads(cluster, hosts.getLast(), BUSY));
+            }
+        });
+    }
+
+    @Test
+    void an_idle_client_that_has_never_written_does_not_keep_the_role() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(3);
+            try (BlockDevice writing = cluster.open(hosts.get(1))) {
+                write(writing, 2);
+            }
+            try (BlockDevice _ = cluster.open(hosts.getFirst())) {
+                Time.sleep(Duration.ofSeconds(20));
+                assertEquals(hosts.getLast(), primaryAfterReads(cluster, hosts.getLast(), BUSY));
+            }
+        });
+    }
+
+    @Test
     void the_role_stays_while_two_hosts_read() throws IOException {
         VolumeSite.run(3, cluster -> {
             List<String> hosts = cluster.create(3);
