@@ -53,8 +53,9 @@ final class FullDisks {
 
     /// Examines a write that all disks have finished. The caller has locked and marked its range.
     ///
+    /// @param isDurable whether the write has FUA
     /// @throws BlockException if too few members have space for it. The caller has nothing more to track
-    void settle(ReplicatedRequest request, long offset, long length) throws BlockException {
+    void settle(ReplicatedRequest request, long offset, long length, boolean isDurable) throws BlockException {
         if (minimum == 0 || request.succeeded() || (request.localFailure != null && !isFull(request.localFailure))) {
             return;
         }
@@ -62,11 +63,18 @@ final class FullDisks {
         List<AttachedPeer> required = policy.peers().stream()
                 .filter(peer -> policy.needed().sessions().contains(peer.session))
                 .toList();
-        List<AttachedPeer> full = required.stream()
-                .filter(peer -> isFull(request.failureOf(peer.session)))
-                .toList();
+        List<AttachedPeer> full = new ArrayList<>(required);
+        full.removeIf(peer -> !isFull(request.failureOf(peer.session)));
         if ((request.localFailure == null && full.isEmpty()) || leaveIfSpare(request, required)) {
             return;
+        }
+        if (isDurable) {
+            // The error may come from the sync. That member's disk has failed, and the write waits as a flush would.
+            ReplicatedRequest flush = ReplicatedRequest.flush().runOn(full);
+            full.removeIf(peer -> !flush.isDoneOn(peer.session));
+            if (request.localFailure == null && full.isEmpty()) {
+                return;
+            }
         }
         request.loseFailedPeers(listener, peer -> !full.contains(peer));
         outOfSync.add(offset, length);

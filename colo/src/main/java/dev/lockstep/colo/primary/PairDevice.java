@@ -387,9 +387,10 @@ public final class PairDevice implements BlockDevice, Abortable {
     /// failed it is failed first, so that no flush can succeed there and clear the range.
     private void track(ReplicatedRequest request, long offset, long length, Set<WriteFlag> flags)
             throws BlockException {
-        fullDisks.settle(request, offset, length);
+        boolean isDurable = flags.contains(WriteFlag.FUA);
+        fullDisks.settle(request, offset, length, isDurable);
         request.loseFailedPeers(listener);
-        if (!request.refused() && !(flags.contains(WriteFlag.FUA) && request.coversPeers())) {
+        if (!request.refused() && !(isDurable && request.coversPeers())) {
             outOfSync.add(offset, length);
             if (request.localFailure != null && request.hasPeers()) {
                 OutOfSyncTracker.add(outOfSync.differing, offset, length);

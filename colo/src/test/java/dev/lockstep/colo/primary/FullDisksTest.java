@@ -94,6 +94,37 @@ class FullDisksTest {
     }
 
     @Test
+    void a_durable_write_that_too_few_members_can_store_keeps_their_sessions() {
+        fail(volume.b, 0);
+        fail(volume.c, 0);
+
+        assertEquals(
+                Kind.NO_SPACE,
+                assertThrows(BlockException.class, this::writeDurably).kind());
+
+        peers.forEach(peer -> assertNull(peer.gate.failure()));
+    }
+
+    /// A thinly provisioned drive reports the lack of space in the sync, which fails the write and later flushes.
+    @Test
+    void a_durable_write_waits_for_members_whose_sync_has_no_space() throws BlockException {
+        for (Members.Copy copy : List.of(volume.b, volume.c)) {
+            fail(copy, 0);
+            copy.faults.add(Fault.error(Kind.NO_SPACE).on(Operation.FLUSH));
+        }
+
+        Request write = new Request(this::writeDurably);
+
+        await().until(() -> volume.failures.peerFailures.size() == 2);
+        Peers.require(volume.device);
+        write.succeeds();
+    }
+
+    private void writeDurably() throws BlockException {
+        volume.device.write(0, ByteBuffer.allocate(BLOCK).put(0, (byte) 1), WriteFlag.DURABLE);
+    }
+
+    @Test
     void only_one_of_two_full_members_is_given_up() throws BlockException {
         fail(volume.b, 0);
         fail(volume.c, BLOCK);
