@@ -116,6 +116,20 @@ class SecondaryStackTest {
     }
 
     @Test
+    void a_durable_write_during_a_failover_depends_on_the_commit_of_volatile_buffers() throws Exception {
+        MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
+        StackHistory run = new StackHistory(disk, BufferStore.inMemory(), NO_LIMIT, Seeds.next("durable write"));
+        run.stack.fence(run.stack.closeTarget("failover"));
+        run.stack.guest().hold();
+        Gate below = run.stack.requireBuffers().beginCommit();
+        run.stack.requireBuffers().failFlushes(new BlockException(Kind.IO, "the commit has failed"));
+
+        below.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+        assertThrows(BlockException.class, () -> below.write(0, ByteBuffer.allocate(512), WriteFlag.DURABLE));
+        run.stack.close();
+    }
+
+    @Test
     void a_failover_to_the_latest_keeps_the_primarys_writes_and_drops_the_guests() throws Exception {
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
         StackHistory run = new StackHistory(disk, BufferStore.inMemory(), NO_LIMIT, Seeds.next("to the latest"));
