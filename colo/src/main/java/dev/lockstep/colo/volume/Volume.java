@@ -3,7 +3,6 @@ package dev.lockstep.colo.volume;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.colo.Signal;
@@ -22,7 +21,6 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
 import java.util.function.LongSupplier;
@@ -63,12 +61,6 @@ public final class Volume implements AutoCloseable {
     ///
     /// @param number increases with each route, and when the primary of a route may have lost writes
     record Binding(Route route, long number) {}
-
-    /// What the connections of this host to one disk share.
-    ///
-    /// @param writeOrder orders their overlapping writes
-    /// @param furtherWrites the counter that their [CommitPattern]s share
-    record SharedDisk(RangeLock writeOrder, UnflushedWrites unflushed, AtomicLong furtherWrites) {}
 
     private final LongSupplier timeoutNanos;
     private final ClientServer server;
@@ -358,10 +350,7 @@ public final class Volume implements AutoCloseable {
     }
 
     SharedDisk sharedDisk(String disk) {
-        return sharedDisks.computeIfAbsent(
-                disk,
-                _ -> new SharedDisk(
-                        new RangeLock(), new UnflushedWrites(UnflushedWrites.Unverifiable.LOST), new AtomicLong()));
+        return sharedDisks.computeIfAbsent(disk, _ -> new SharedDisk());
     }
 
     /// Returns the binding if it leads to this host's disks; otherwise null.

@@ -44,7 +44,7 @@ final class VolumeClient implements BlockDevice {
         this.volume = volume;
         this.disk = disk;
         this.described = described;
-        Volume.SharedDisk shared = volume.sharedDisk(described.name());
+        SharedDisk shared = volume.sharedDisk(described.name());
         writeOrder = shared.writeOrder();
         unflushed = shared.unflushed();
         commits = new CommitPattern(shared.furtherWrites());
