@@ -20,6 +20,7 @@
     <module>backup</module>
     <module>cluster</module>
     <module>cli</module>
+    <module>csi</module>
     <module>it</module>
   </modules>
 
@@ -36,13 +37,15 @@
     <jackson.version>2.20.1</jackson.version>
     <zstd.version>1.5.7-9</zstd.version>
     <aws-client.version>0.1.24</aws-client.version>
+    <grpc.version>1.85.1</grpc.version>
+    <protobuf.version>4.36.2</protobuf.version>
     <slf4j.version>2.0.17</slf4j.version>
     <jspecify.version>1.0.0</jspecify.version>
     <junit.version>6.1.3</junit.version>
     <jazzer.version>0.30.0</jazzer.version>
     <awaitility.version>4.3.0</awaitility.version>
     <!-- These checks double the compile time. The launcher and the default test tier omit them. -->
-    <compiler.checks>-Xplugin:ErrorProne -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:ERROR -Xep:RequireExplicitNullMarking:ERROR -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
+    <compiler.checks>-Xplugin:ErrorProne -XepExcludedPaths:.*/generated-sources/.* -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:ERROR -Xep:RequireExplicitNullMarking:ERROR -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
     <compiler.fork>true</compiler.fork>
     <toolchain.useJdk>Never</toolchain.useJdk>
     <!-- The program that runs the build's own Java sources. The toolchain supplies its directory. -->

@@ -20,8 +20,16 @@ public final class MountTable {
     ///
     /// @param parent the `id` of the mount on which it lies
     /// @param device the device number, as `MAJOR:MINOR`
+    /// @param root the directory or file of the file system that it shows
     public record Entry(
-            String id, String parent, String device, String path, boolean readOnly, String type, String source) {}
+            String id,
+            String parent,
+            String device,
+            String root,
+            String path,
+            boolean readOnly,
+            String type,
+            String source) {}
 
     private MountTable() {}
 
@@ -35,6 +43,7 @@ public final class MountTable {
                         fields.get(0),
                         fields.get(1),
                         fields.get(2),
+                        unescape(fields.get(3)),
                         unescape(fields.get(4)),
                         fields.get(5).startsWith("ro"),
                         fields.get(fields.indexOf("-") + 1),

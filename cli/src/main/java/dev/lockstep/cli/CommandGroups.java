@@ -13,7 +13,7 @@ final class CommandGroups {
 
     private static final List<Group> GROUPS = List.of(
             new Group("Get started", List.of("demo", "help")),
-            new Group("Run a cluster of three or more hosts", List.of("cluster", "volume", "snapshot", "guest")),
+            new Group("Run a cluster of three or more hosts", List.of("cluster", "volume", "snapshot", "guest", "csi")),
             new Group("Replicate between two hosts", List.of("colo", "vm")),
             new Group("Back up, and recover from a disaster", List.of("backup", "hub", "agent")),
             new Group("Serve disks", List.of("nbd", "daemon")),

@@ -3,6 +3,7 @@ package dev.lockstep.cli;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.backup.BackupCommand;
 import dev.lockstep.cli.cluster.ClusterCommand;
+import dev.lockstep.cli.cluster.CsiCommand;
 import dev.lockstep.cli.cluster.GuestCommand;
 import dev.lockstep.cli.cluster.SnapshotCommand;
 import dev.lockstep.cli.cluster.VolumeCommand;
@@ -193,6 +194,7 @@ public final class Main implements Callable<Integer> {
             case "volume" -> new VolumeCommand();
             case "snapshot" -> new SnapshotCommand();
             case "guest" -> new GuestCommand();
+            case "csi" -> new CsiCommand();
             case "colo" -> new ColoCommand();
             case "vm" -> VmCommand.commandLine();
             case "hub" -> new HubCommand();

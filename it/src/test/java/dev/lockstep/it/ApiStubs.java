@@ -32,7 +32,7 @@ import java.util.zip.ZipOutputStream;
 /// java it/src/test/java/dev/lockstep/it/ApiStubs.java . it/api/COMMIT.jar
 /// ```
 final class ApiStubs {
-    private static final List<String> NOT_LIBRARIES = List.of("cli", "it");
+    private static final List<String> NOT_LIBRARIES = List.of("cli", "csi", "it");
     private static final int VISIBLE = ClassFile.ACC_PUBLIC | ClassFile.ACC_PROTECTED;
 
     private final Map<String, ClassModel> classes = new TreeMap<>();

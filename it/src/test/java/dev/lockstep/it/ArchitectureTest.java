@@ -78,6 +78,7 @@ class ArchitectureTest {
                                 "backup",
                                 "cluster",
                                 "cli",
+                                "csi",
                                 "it")
                         .map(module -> ROOT.resolve(module).resolve(directory))
                         .filter(Files::exists)

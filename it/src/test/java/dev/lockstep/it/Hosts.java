@@ -40,7 +40,7 @@ record Hosts(Path directory) implements AutoCloseable {
         try {
             hosts.up(names);
             hosts.build("""
-                mkdir -p "$share/dist"; cp dist/lockstep_*.deb "$share/dist"
+                mkdir -p "$share/dist"; cp dist/*.deb "$share/dist"
                 gcc -c -o "$share/guest.o" it/rigs/counting-guest.s
                 objcopy -O binary -j .text "$share/guest.o" "$share/guest.raw"
                 truncate -s 1M "$share/guest.raw"

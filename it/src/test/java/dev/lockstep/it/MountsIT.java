@@ -199,6 +199,16 @@ class MountsIT {
     }
 
     @Test
+    @Order(7)
+    void the_package_of_the_csi_driver_provides_its_service() {
+        Guide guide = Guide.read("csi");
+        charlie.run(guide.get("apt-get install") + "\n" + guide.get("systemctl enable"));
+        charlie.run("cd /var/lib/kubelet; test -S plugins/csi.lockstep.dev/csi.sock; test -S plugins_registry/*.sock");
+        charlie.run("test -f %s/kubernetes.yaml; dpkg -r lockstep-csi".formatted(guide.get("/usr/share")));
+        charlie.run("test ! -e /var/lib/kubelet/plugins/csi.lockstep.dev/csi.sock");
+    }
+
+    @Test
     @Order(8)
     void fstab_mounts_after_a_reboot_and_after_a_crash_of_the_mount_server() {
         alpha.run("echo '%s' >>/etc/fstab; systemctl daemon-reload; mount /srv/db".formatted(GUIDE.get("db /srv/db")));

@@ -28,7 +28,7 @@ class PackageIT {
     void the_package_is_self_contained() throws Exception {
         Hosts.buildPackage();
         try (Stream<Path> made = Files.list(Lockstep.ROOT.resolve("dist"))) {
-            Path newest = made.filter(file -> file.toString().endsWith(".deb"))
+            Path newest = made.filter(file -> file.getFileName().toString().startsWith("lockstep_"))
                     .findFirst()
                     .get();
             Peer.run("dpkg-deb", "-x", newest.toString(), directory.toString()).expectSuccess();

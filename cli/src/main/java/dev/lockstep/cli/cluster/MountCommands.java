@@ -36,7 +36,7 @@ final class MountCommands {
 
     private MountCommands() {}
 
-    private static MountHost host(ClusterOption cluster) throws IOException {
+    static MountHost host(ClusterOption cluster) throws IOException {
         ServerConfig file = cluster.config();
         if (file == null
                 || !(cluster.address() instanceof Address.Unix)
@@ -158,7 +158,8 @@ final class MountCommands {
         @Option(
                 names = "--mkfs",
                 paramLabel = "TYPE",
-                description = "Create ext4 or xfs if the whole volume reads as zeroes.")
+                description =
+                        "Create ext4 or xfs if the whole volume reads as zeroes. `auto` creates ext4, and accepts any existing file system.")
         private @Nullable String mkfs;
 
         @Option(

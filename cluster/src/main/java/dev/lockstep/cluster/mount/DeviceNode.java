@@ -146,6 +146,13 @@ record DeviceNode(String path, String owner) {
         }
     }
 
+    /// Undoes `blockdev --setro`, which would also apply to the next device with this number.
+    void clearReadOnly() throws IOException, InterruptedException {
+        if (Files.readString(attribute(path, "ro")).startsWith("1")) {
+            Programs.run("blockdev", "--setrw", path);
+        }
+    }
+
     void remove() throws IOException, InterruptedException {
         limitDirtyPages(false);
         if (path.startsWith(NBD)) {

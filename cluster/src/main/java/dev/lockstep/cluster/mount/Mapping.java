@@ -231,6 +231,9 @@ final class Mapping {
             claimed.flush();
         }
         if (node.isPresent()) {
+            if (!state.claim().isEmpty()) {
+                node.get().clearReadOnly();
+            }
             node.get().remove();
         }
         try (BlockDevice _ = overlay) {

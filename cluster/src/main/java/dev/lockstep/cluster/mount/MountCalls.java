@@ -15,6 +15,13 @@ public final class MountCalls {
     /// The name of the socket in the mount server's directory.
     public static final String SOCKET = "control.mon";
 
+    /// As `mkfs`, it creates ext4 on an empty volume, and accepts whatever file system another one has.
+    public static final String ANY_FILE_SYSTEM = "auto";
+
+    public record Find(
+            @Argument("The source, or the absolute path of its device or its mount.")
+            String target) {}
+
     public record Attach(
             @Argument("The source.") String source,
 
@@ -61,6 +68,10 @@ public final class MountCalls {
     public static final Call<Detach, Attachment[]> DETACH = Call.command(
                     "detach", "Unmounts a source, and unmaps it.", Detach.class, Attachment[].class)
             .within(Time.UNLIMITED);
+
+    /// The result is empty if nothing is mapped.
+    public static final Call<Find, Attachment[]> FIND =
+            Call.command("find", "Returns a mapped source.", Find.class, Attachment[].class);
 
     private MountCalls() {}
 

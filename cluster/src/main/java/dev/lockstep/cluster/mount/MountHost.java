@@ -30,7 +30,8 @@ public record MountHost(String name, Path export, Task.Work<ClusterClient> servi
         return directory().equals(MountServerLink.SYSTEM_DIRECTORY);
     }
 
-    <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
+    /// Runs a command of the service.
+    public <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
         try (ClusterClient client = service.run()) {
             return client.call(call, arguments);
         }

@@ -38,8 +38,10 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
             }
             return Optional.empty();
         }
-        if (request.mkfs() != null && !FileSystem.CREATABLE.contains(request.mkfs())) {
-            throw new IOException("--mkfs must be ext4 or xfs");
+        if (request.mkfs() != null
+                && !FileSystem.CREATABLE.contains(request.mkfs())
+                && !request.mkfs().equals(MountCalls.ANY_FILE_SYSTEM)) {
+            throw new IOException("--mkfs must be ext4, xfs or auto");
         }
         for (String option : options) {
             if (UNSUPPORTED.matcher(option).matches()) {
@@ -90,9 +92,9 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
             if (mkfs == null) {
                 throw new IOException("it is empty; to format a volume, pass --mkfs ext4 or --mkfs xfs");
             }
-            fileSystem.create(mkfs);
-            type = mkfs;
-        } else if (mkfs != null && !mkfs.equals(type)) {
+            type = mkfs.equals(MountCalls.ANY_FILE_SYSTEM) ? "ext4" : mkfs;
+            fileSystem.create(type);
+        } else if (mkfs != null && !mkfs.equals(type) && !mkfs.equals(MountCalls.ANY_FILE_SYSTEM)) {
             throw new IOException("it already has %s, and is not formatted again; omit --mkfs".formatted(type));
         }
         if (!isDone(mapping)) {

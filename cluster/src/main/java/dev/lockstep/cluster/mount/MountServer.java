@@ -135,6 +135,7 @@ public final class MountServer implements AutoCloseable {
                         it.source(),
                         () -> exclusively(it.source(), () -> attach(it))))
                 .register(forRoot);
+        MountCalls.FIND.serve(it -> describe(it.target())).register(forRoot);
         MountCalls.DETACH
                 .serve(it -> attempt(it.unmount() ? "unmount" : "unmap", it.target(), () -> detach(it)))
                 .register(forRoot);
@@ -266,6 +267,13 @@ public final class MountServer implements AutoCloseable {
             }
         }
         return unmounted;
+    }
+
+    private MountCalls.Attachment[] describe(String target) throws IOException {
+        Optional<Mapping> mapping = resolve(target);
+        return mapping.isEmpty()
+                ? new MountCalls.Attachment[0]
+                : new MountCalls.Attachment[] {mapping.get().describe()};
     }
 
     private MountCalls.Attachment[] detach(MountCalls.Detach request) throws IOException, InterruptedException {

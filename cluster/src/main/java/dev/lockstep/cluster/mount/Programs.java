@@ -6,7 +6,9 @@ import java.nio.charset.StandardCharsets;
 
 /// Runs the system's programs. All I/O on a mapped device happens in them: a thread of the mount server that waited
 /// for its own process could not be killed.
-final class Programs {
+///
+/// @hidden
+public final class Programs {
     /// @param output standard output and standard error
     record Result(int status, String output) {}
 
@@ -30,7 +32,7 @@ final class Programs {
     }
 
     /// Runs a program that must succeed, and returns its output.
-    static String run(String... command) throws IOException, InterruptedException {
+    public static String run(String... command) throws IOException, InterruptedException {
         Result result = finish(start(command));
         if (result.status() != 0) {
             throw new IOException(

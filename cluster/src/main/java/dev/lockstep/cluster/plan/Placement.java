@@ -83,6 +83,17 @@ public final class Placement {
                         : "%s has only %d MiB free in its pool".formatted(host.name(), presence.freeBytes() >> 20));
     }
 
+    /// Returns the size of the largest replica of a new volume that a host could receive.
+    public long roomBytes(HostRecord host) {
+        var presence = view.online().get(host.name());
+        if (host.mode() != HostRecord.Mode.ACTIVE || presence == null || presence.freeBytes() < FREE_BYTES_MIN) {
+            return 0;
+        }
+        return host.capacityBytes() > 0
+                ? Math.max(0, host.capacityBytes() - provisionedBytes(host.name()))
+                : presence.freeBytes();
+    }
+
     /// Describes why the hosts without a replica of a volume cannot receive one.
     public String obstacles(VolumeRecord volume) {
         List<String> reasons = view.catalog().hosts().values().stream()

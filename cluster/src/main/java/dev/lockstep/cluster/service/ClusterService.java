@@ -27,6 +27,7 @@ import dev.lockstep.cluster.status.ActivityCommands;
 import dev.lockstep.cluster.status.VolumeObserver;
 import dev.lockstep.cluster.volume.CloneCommands;
 import dev.lockstep.cluster.volume.GuestDeletion;
+import dev.lockstep.cluster.volume.Inventory;
 import dev.lockstep.cluster.volume.LocalClones;
 import dev.lockstep.cluster.volume.Planning;
 import dev.lockstep.cluster.volume.Rebalancer;
@@ -155,7 +156,7 @@ public final class ClusterService implements AutoCloseable {
         register(List.of(ReplicaDeletion.command(host)));
         register(new VolumeCommands(host, creation, new VolumeObserver(host)).commands());
         VolumeDeletion deletion = new VolumeDeletion(host, creation, guests);
-        register(List.of(deletion.command()));
+        register(List.of(deletion.command(), Inventory.command(host)));
         register(new GuestDeletion(host, deletion, guests, snapshots).commands());
         register(new VerifyCommands(host, scrubber).commands());
         register(new CloneCommands(host, creation, clones, guests).commands());

@@ -1,0 +1,103 @@
+package dev.lockstep.csi;
+
+import static dev.lockstep.csi.Rpc.rejection;
+
+import dev.lockstep.block.open.Numbers;
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.volume.Inventory;
+import io.grpc.Status;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/// The parameters of a storage class.
+///
+/// @param replicas null for the cluster's default
+/// @param iops 0 for no limit
+/// @param bytesPerSecond 0 for no limit
+record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond) {
+    /// The sidecars of Kubernetes add keys that begin with this.
+    private static final String RESERVED = "csi.storage.k8s.io/";
+
+    static Parameters parse(Map<String, String> given) {
+        requireKnown(given, List.of("replicas", "iops", "bandwidth"));
+        long replicas = number(given, "replicas");
+        if (given.containsKey("replicas") && (replicas < 1 || replicas > VolumeRecord.REPLICAS_MAX)) {
+            throw rejection(
+                    Status.INVALID_ARGUMENT,
+                    "the parameter replicas must be between 1 and %d".formatted(VolumeRecord.REPLICAS_MAX));
+        }
+        try {
+            VolumeSettings limits =
+                    VolumeSettings.DEFAULT.withLimits(number(given, "iops"), number(given, "bandwidth"));
+            return new Parameters(replicas == 0 ? null : (int) replicas, limits.iops(), limits.bytesPerSecond());
+        } catch (IllegalArgumentException e) {
+            throw rejection(
+                    Status.INVALID_ARGUMENT, String.valueOf(e.getMessage()).replace("--", "the parameter "));
+        }
+    }
+
+    private static long number(Map<String, String> given, String key) {
+        String text = given.getOrDefault(key, "0").strip();
+        try {
+            return key.equals("bandwidth")
+                    ? Numbers.bytes(text.replaceFirst("(?<=[KMGT])iB?$", ""))
+                    : Long.parseLong(text);
+        } catch (IllegalArgumentException _) {
+            throw rejection(
+                    Status.INVALID_ARGUMENT,
+                    "the parameter %s must be a number, not %s".formatted(key, Names.quote(text)));
+        }
+    }
+
+    static void requireKnown(Map<String, String> given, List<String> known) {
+        for (String key : given.keySet()) {
+            if (!known.contains(key) && !key.startsWith(RESERVED)) {
+                throw rejection(
+                        Status.INVALID_ARGUMENT,
+                        "there is no parameter %s; use %s".formatted(Names.quote(key), String.join(", ", known)));
+            }
+        }
+    }
+
+    int replicasIn(Inventory cluster) {
+        return Objects.requireNonNullElse(
+                replicas, VolumeRecord.defaultReplicas(cluster.roomBytes().size()));
+    }
+
+    boolean hasLimitsOf(Inventory.Volume volume) {
+        return volume.iops() == iops && volume.bytesPerSecond() == bytesPerSecond;
+    }
+
+    boolean hasReplicasOf(Inventory.Volume volume) {
+        return replicas == null || replicas == volume.replicas();
+    }
+
+    /// Returns the size of the largest volume that could be created.
+    long largestBytes(Inventory cluster) {
+        return cluster.roomBytes().values().stream()
+                .sorted(Comparator.reverseOrder())
+                .skip(replicasIn(cluster) - 1L)
+                .findFirst()
+                .orElse(0L);
+    }
+
+    /// Returns the sum of the sizes of the volumes that could be created. The replicas of a volume need different
+    /// hosts, so the largest hosts may not be filled.
+    long availableBytes(Inventory cluster) {
+        List<Long> room = cluster.roomBytes().values().stream()
+                .sorted(Comparator.reverseOrder())
+                .toList();
+        int copies = replicasIn(cluster);
+        long available = Long.MAX_VALUE;
+        for (int largest = 0; largest < copies; largest++) {
+            available = Math.min(
+                    available, room.stream().skip(largest).mapToLong(it -> it).sum() / (copies - largest));
+        }
+        return available;
+    }
+}

@@ -1,0 +1,71 @@
+package dev.lockstep.csi;
+
+import static dev.lockstep.csi.Rpc.rejection;
+
+import dev.lockstep.cluster.catalog.Names;
+import dev.lockstep.cluster.mount.MountHost;
+import dev.lockstep.cluster.volume.Inventory;
+import dev.lockstep.csi.wire.Csi;
+import io.grpc.Status;
+import java.io.IOException;
+import java.util.Comparator;
+import java.util.List;
+import java.util.Optional;
+import java.util.function.Function;
+
+/// Looks up volumes in the cluster's current catalog.
+final class Volumes {
+    private static final String TOKEN_PREFIX = "after:";
+
+    /// A part of a list.
+    ///
+    /// @param nextToken empty for the last part
+    record Page<T>(List<T> entries, String nextToken) {}
+
+    private Volumes() {}
+
+    static Inventory read(MountHost host, String prefix) throws IOException, InterruptedException {
+        return host.call(Inventory.READ, new Inventory.Query(prefix));
+    }
+
+    static Optional<Inventory.Volume> find(MountHost host, String id) throws IOException, InterruptedException {
+        return read(host, id).find(id);
+    }
+
+    static Inventory.Volume require(MountHost host, String id) throws IOException, InterruptedException {
+        return require(read(host, id), id);
+    }
+
+    static Inventory.Volume require(Inventory cluster, String id) {
+        return cluster.find(id)
+                .orElseThrow(() -> rejection(
+                        Status.NOT_FOUND,
+                        "there is no volume %s; see `lockstep volume list`".formatted(Names.quote(id))));
+    }
+
+    static Csi.Volume.Builder describe(Inventory.Volume volume) {
+        return Csi.Volume.newBuilder()
+                .setVolumeId(volume.name())
+                .setCapacityBytes(volume.sizeBytes())
+                .addAccessibleTopology(Driver.TOPOLOGY);
+    }
+
+    /// Returns the requested part of a list. A token names the last ID, so changes in between skip no other entry.
+    static <T> Page<T> page(List<T> all, Function<T, String> id, Csi.ListRequest request) {
+        String token = request.getStartingToken();
+        if (request.getMaxEntries() < 0) {
+            throw rejection(Status.INVALID_ARGUMENT, "max_entries must not be negative");
+        }
+        if (!token.isEmpty() && !token.startsWith(TOKEN_PREFIX)) {
+            throw rejection(Status.ABORTED, "the starting token is not valid; list from the beginning");
+        }
+        List<T> rest = all.stream()
+                .filter(it -> (TOKEN_PREFIX + id.apply(it)).compareTo(token) > 0)
+                .sorted(Comparator.comparing(id))
+                .toList();
+        int count = request.getMaxEntries();
+        return count == 0 || count >= rest.size()
+                ? new Page<>(rest, "")
+                : new Page<>(rest.subList(0, count), TOKEN_PREFIX + id.apply(rest.get(count - 1)));
+    }
+}
