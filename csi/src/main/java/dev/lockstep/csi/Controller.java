@@ -51,7 +51,7 @@ record Controller(MountHost host) {
                 .serve("CreateVolume", Csi.CreateVolumeRequest.getDefaultInstance(), provisioning::create)
                 .serve("DeleteVolume", Csi.Id.getDefaultInstance(), provisioning::delete)
                 .serve("ControllerPublishVolume", Csi.ClaimRequest.getDefaultInstance(), this::publish)
-                .serve("ControllerUnpublishVolume", Csi.ClaimRequest.getDefaultInstance(), this::unpublish)
+                .serve("ControllerUnpublishVolume", Csi.ReleaseRequest.getDefaultInstance(), this::unpublish)
                 .serve("ValidateVolumeCapabilities", Csi.ValidateRequest.getDefaultInstance(), this::validate)
                 .serve("ListVolumes", Csi.ListRequest.getDefaultInstance(), this::list)
                 .serve("GetCapacity", Csi.CapacityRequest.getDefaultInstance(), this::capacity)
@@ -95,7 +95,7 @@ record Controller(MountHost host) {
     }
 
     /// The orchestrator has either unstaged the volume or given up on the node, so the release is forced.
-    private Csi.Empty unpublish(Csi.ClaimRequest request) throws IOException, InterruptedException {
+    private Csi.Empty unpublish(Csi.ReleaseRequest request) throws IOException, InterruptedException {
         String id = required("volume_id", request.getVolumeId());
         return Rpc.inTurn(Ids.withoutSource(id), () -> {
             String holder = Volumes.find(host, id).map(Inventory.Volume::holder).orElse(null);

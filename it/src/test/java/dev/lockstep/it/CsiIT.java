@@ -26,6 +26,7 @@ import dev.lockstep.csi.wire.Csi.VolumeCapability.Mode;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -166,7 +167,10 @@ class CsiIT {
 
     @Test
     @Order(1)
-    void incomplete_and_impossible_requests_get_the_specified_codes() {
+    void incomplete_and_impossible_requests_get_the_specified_codes() throws IOException {
+        // The driver does not declare the secrets, which are a map in field 3.
+        byte[] secrets = "\032\016\012\010password\022\002pw".getBytes(StandardCharsets.US_ASCII);
+        alpha.call(RELEASE, id("absent").mergeFrom(secrets));
         for (String method : List.of(
                 CREATE,
                 DELETE,
