@@ -175,12 +175,28 @@ record Controller(MountHost host) {
                 size = Access.size(range, size, size);
             }
             // With the recorded size, this waits for a resize that an earlier call has begun.
-            size = host.call(VolumeCalls.RESIZE, new VolumeCalls.Resize(id, size))
-                    .sizeBytes();
             return Csi.ExpandResponse.newBuilder()
-                    .setCapacityBytes(size)
+                    .setCapacityBytes(resize(id, size))
                     .setNodeExpansionRequired(true)
                     .build();
         });
+    }
+
+    /// Kubernetes repeats a size that has failed with `UNAVAILABLE`, even after the user has requested a smaller one.
+    private long resize(String id, long size) throws IOException, InterruptedException {
+        try {
+            return host.call(VolumeCalls.RESIZE, new VolumeCalls.Resize(id, size))
+                    .sizeBytes();
+        } catch (IOException e) {
+            Inventory cluster = Volumes.read(host, id);
+            long growth = size - Volumes.require(cluster, id).sizeBytes();
+            try (var client = host.service().run()) {
+                if (client.volume(id).members().stream()
+                        .anyMatch(it -> cluster.roomBytes().getOrDefault(it.host(), 0L) < growth)) {
+                    throw rejection(Status.OUT_OF_RANGE, String.valueOf(e.getMessage()));
+                }
+            }
+            throw e;
+        }
     }
 }

@@ -282,6 +282,12 @@ class CsiIT {
         assertFails(FAILED_PRECONDITION, UNSTAGE, at(id, "/run/" + id));
         assertFails(
                 FAILED_PRECONDITION, PUBLISH, target(id, "/run/reader", BLOCK).setReadonly(true));
+        assertFails(
+                OUT_OF_RANGE,
+                "Controller/ControllerExpandVolume",
+                Csi.ExpandRequest.newBuilder()
+                        .setVolumeId(id)
+                        .setCapacityRange(Csi.CapacityRange.newBuilder().setRequiredBytes(1L << 46)));
         expand(id, 16);
         assertEquals(16, totalMebibytes(id));
         alpha.call(UNPUBLISH, at(id, "/run/pod"));
