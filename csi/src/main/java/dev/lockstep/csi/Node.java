@@ -134,7 +134,8 @@ record Node(MountHost host) {
     private static void requireCompatible(Device device, Path staging, Csi.VolumeCapability capability)
             throws IOException {
         String type = capability.getMount().getFsType();
-        for (MountTable.Entry mount : device.mounts()) {
+        List<MountTable.Entry> mounts = device.mounts();
+        for (MountTable.Entry mount : mounts) {
             if (Device.isNode(mount) != capability.hasBlock()
                     || (!type.isEmpty() && !type.equals(mount.type()))
                     || (capability.hasMount()
@@ -144,6 +145,15 @@ record Node(MountHost host) {
                         Status.ALREADY_EXISTS,
                         "the volume is in use on %s with another capability; unstage it first".formatted(mount.path()));
             }
+        }
+        // Each of two staging paths would keep the other from being unstaged.
+        if (capability.hasMount()
+                && !mounts.isEmpty()
+                && mounts.stream().noneMatch(it -> it.path().equals(staging.toString()))) {
+            String path = mounts.getFirst().path();
+            throw rejection(
+                    Status.FAILED_PRECONDITION,
+                    "the volume is already mounted on %s; stop the workload that uses it".formatted(path));
         }
     }
 

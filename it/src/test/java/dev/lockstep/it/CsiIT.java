@@ -308,6 +308,8 @@ class CsiIT {
         alpha.startDriver();
         assertFails(FAILED_PRECONDITION, CLAIM, bravo.claim(id));
         assertFails(FAILED_PRECONDITION, DELETE, id(id));
+        assertFails(FAILED_PRECONDITION, STAGE, staging(id, XFS).setStagingTargetPath("/run/second"));
+        alpha.call(UNSTAGE, at(id, "/run/second"));
         assertFails(ALREADY_EXISTS, PUBLISH, target(id, "/run/pod", XFS).setReadonly(true));
         assertFails(
                 FAILED_PRECONDITION, PUBLISH, target(id, "/run/other", capability(Mode.SINGLE_NODE_SINGLE_WRITER, "")));
