@@ -59,9 +59,17 @@ record Device(String path) {
     }
 
     long sizeBytes() throws IOException {
-        Path sectors =
-                Path.of("/sys/block").resolve(Path.of(path).getFileName()).resolve("size");
-        return Long.parseLong(Files.readString(sectors).strip()) * SECTOR_BYTES;
+        return attribute("size") * SECTOR_BYTES;
+    }
+
+    /// The mounts of the node do not show this, because the kubelet adds writable ones.
+    boolean isReadOnly() throws IOException {
+        return attribute("ro") != 0;
+    }
+
+    private long attribute(String name) throws IOException {
+        Path file = Path.of("/sys/block").resolve(Path.of(path).getFileName()).resolve(name);
+        return Long.parseLong(Files.readString(file).strip());
     }
 
     /// A read-only mount of a device's node does not prevent writes to the device.

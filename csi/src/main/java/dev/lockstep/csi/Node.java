@@ -219,7 +219,8 @@ record Node(MountHost host) {
                 return;
             }
             for (MountTable.Entry other : device.mountsBesides(staging)) {
-                if (mode != Mode.SINGLE_NODE_MULTI_WRITER || (capability.hasBlock() && other.readOnly() != readOnly)) {
+                if (mode != Mode.SINGLE_NODE_MULTI_WRITER
+                        || (capability.hasBlock() && device.isReadOnly() != readOnly)) {
                     throw rejection(
                             Status.FAILED_PRECONDITION,
                             "the volume %s is published on %s, and cannot be shared with this access; unpublish it first"

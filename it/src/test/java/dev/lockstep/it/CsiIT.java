@@ -294,6 +294,11 @@ class CsiIT {
         alpha.call(PUBLISH, target(id, "/run/pod", BLOCK).setReadonly(true));
         assertNotEquals(0, alpha.attempt("echo new | dd of=/run/pod conv=fsync").exit());
         assertEquals("raw", alpha.run("head -n 1 /run/pod"));
+        // The kubelet has such a mount for each pod.
+        alpha.run("touch /run/map; mount --bind /run/pod /run/map; mount -o remount,bind,rw /run/map");
+        alpha.call(PUBLISH, target(id, "/run/reader", BLOCK).setReadonly(true));
+        alpha.call(UNPUBLISH, at(id, "/run/reader"));
+        alpha.run("umount /run/map");
         detach(alpha, id);
         alpha.call(DELETE, id(id));
     }
