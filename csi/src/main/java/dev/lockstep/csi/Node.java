@@ -246,9 +246,11 @@ record Node(MountHost host) {
         return inTurn(id, () -> {
             MountTable.Entry mount = MountTable.top(target).orElse(null);
             if (mount != null) {
-                if (find(Device.of(mount).path())
-                        .filter(it -> !it.source().equals(id))
-                        .isPresent()) {
+                // The node of a device that was removed by hand may now lead to another volume, and must go.
+                Optional<Attachment> owner = Device.isNode(mount)
+                        ? Optional.empty()
+                        : find(Device.of(mount).path());
+                if (owner.filter(it -> !it.source().equals(id)).isPresent()) {
                     return;
                 }
                 Programs.run("umount", "-i", "-c", target.toString());

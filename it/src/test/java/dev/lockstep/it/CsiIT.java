@@ -297,8 +297,9 @@ class CsiIT {
         // The kubelet has such a mount for each pod.
         alpha.run("touch /run/map; mount --bind /run/pod /run/map; mount -o remount,bind,rw /run/map");
         alpha.call(PUBLISH, target(id, "/run/reader", BLOCK).setReadonly(true));
-        alpha.call(UNPUBLISH, at(id, "/run/reader"));
-        alpha.run("umount /run/map");
+        // The target of an earlier volume whose device had this number looks the same.
+        alpha.call(UNPUBLISH, at("earlier", "/run/reader"));
+        alpha.run("umount /run/map; test ! -e /run/reader");
         detach(alpha, id);
         alpha.call(DELETE, id(id));
     }
