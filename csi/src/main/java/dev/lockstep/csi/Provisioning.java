@@ -54,7 +54,7 @@ record Provisioning(MountHost host, Snapshots snapshots) {
             if (source.hasVolume()) {
                 // No later call is certain to come that could delete the temporary snapshot.
                 var _ = await(subject, it -> !it.cloning());
-                snapshots.deleteIfPresent(source.getVolume().getId() + "@" + Ids.cloningSnapshot(name));
+                snapshots.deleteForClone(name);
             }
             Csi.Volume.Builder created = Volumes.describe(volume);
             return Csi.VolumeEntry.newBuilder()
@@ -99,6 +99,8 @@ record Provisioning(MountHost host, Snapshots snapshots) {
 
     private void begin(String name, Csi.CreateVolumeRequest request, Parameters parameters)
             throws IOException, InterruptedException {
+        // The snapshot of an earlier attempt is outdated, and no call follows a rejection below.
+        snapshots.deleteForClone(name);
         Csi.ContentSource source = request.getVolumeContentSource();
         Inventory cluster =
                 Volumes.read(host, source.hasVolume() ? source.getVolume().getId() : name);
@@ -133,6 +135,7 @@ record Provisioning(MountHost host, Snapshots snapshots) {
         return Rpc.inTurn(Ids.withoutSource(id), () -> {
             Inventory.Volume volume = Volumes.find(host, id).orElse(null);
             if (volume == null) {
+                snapshots.deleteForClone(id);
                 return Rpc.EMPTY;
             }
             Optional<String> obstacle = obstacleToDeletion(volume);
@@ -148,6 +151,7 @@ record Provisioning(MountHost host, Snapshots snapshots) {
                 }
             }
             var _ = host.call(VolumeCalls.DELETE, new VolumeCalls.Delete(id, false));
+            snapshots.deleteForClone(id);
             return Rpc.EMPTY;
         });
     }

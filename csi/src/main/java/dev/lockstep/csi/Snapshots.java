@@ -62,11 +62,22 @@ record Snapshots(MountHost host) {
         return id;
     }
 
-    /// Takes the snapshot from which a clone is copied, and returns its ID. One of an earlier attempt is outdated.
+    /// Takes the temporary snapshot from which a clone is copied, and returns its ID.
     String takeForClone(String volume, String clone) throws IOException, InterruptedException {
+        return take(volume, Ids.cloningSnapshot(clone));
+    }
+
+    /// Deletes the temporary snapshot of a volume, if it is a clone and still has one.
+    void deleteForClone(String clone) throws IOException, InterruptedException {
+        if (Ids.withoutSource(clone).equals(clone)) {
+            return;
+        }
         String name = Ids.cloningSnapshot(clone);
-        deleteIfPresent(volume + "@" + name);
-        return take(volume, name);
+        for (Inventory.Saved saved : read("")) {
+            if (saved.snapshot().name().equals(name)) {
+                deleteIfPresent(saved.snapshot().fullName());
+            }
+        }
     }
 
     Csi.Empty delete(Csi.Id request) throws IOException, InterruptedException {

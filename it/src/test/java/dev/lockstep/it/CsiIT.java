@@ -362,6 +362,12 @@ class CsiIT {
                     detach(bravo, id);
                     alpha.call(DELETE, id(id));
                 });
+        // A driver that is killed while it creates the clone leaves this snapshot.
+        String leave = "lockstep snapshot create csi-db@csi.clone-$(printf %s | sha256sum | cut -c-24)";
+        alpha.run(leave.formatted(clone));
+        assertFails(RESOURCE_EXHAUSTED, CREATE, volume("new", 1L << 36, FILES).setVolumeContentSource(source));
+        alpha.run(leave.formatted(clone));
+        alpha.call(DELETE, id(clone));
         detach(alpha, "csi-db");
         assertFails(FAILED_PRECONDITION, DELETE, id("csi-db"));
         alpha.call("Controller/DeleteSnapshot", snapshot);
