@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.mount.MountHost;
 import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.snapshot.SnapshotLimits;
 import dev.lockstep.cluster.volume.Inventory;
 import dev.lockstep.csi.wire.Csi;
 import io.grpc.Status;
@@ -58,8 +59,18 @@ record Snapshots(MountHost host) {
 
     private String take(String volume, String name) throws IOException, InterruptedException {
         String id = volume + "@" + name;
-        var _ = host.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of(id), false, false, false));
-        return id;
+        try {
+            var _ = host.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of(id), false, false, false));
+            return id;
+        } catch (IOException e) {
+            SnapshotCalls.Usage usage = host.call(SnapshotCalls.LIMIT, new SnapshotCalls.Limit(volume, null, null));
+            SnapshotLimits limits = usage.limits();
+            if ((limits.count() > 0 && usage.count() >= limits.count())
+                    || (limits.spaceBytes() > 0 && usage.usedBytes() >= limits.spaceBytes())) {
+                throw rejection(Status.RESOURCE_EXHAUSTED, String.valueOf(e.getMessage()));
+            }
+            throw e;
+        }
     }
 
     /// Takes the temporary snapshot from which a clone is copied, and returns its ID.

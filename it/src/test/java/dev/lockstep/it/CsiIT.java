@@ -370,6 +370,9 @@ class CsiIT {
         alpha.call(DELETE, id(clone));
         detach(alpha, "csi-db");
         assertFails(FAILED_PRECONDITION, DELETE, id("csi-db"));
+        alpha.run("lockstep snapshot limit csi-db --count 1");
+        take.setSourceVolumeId("csi-db").setName("snap 2");
+        assertFails(RESOURCE_EXHAUSTED, "Controller/CreateSnapshot", take);
         alpha.call("Controller/DeleteSnapshot", snapshot);
         assertFalse(alpha.run("lockstep snapshot list").contains("csi-db"));
     }
