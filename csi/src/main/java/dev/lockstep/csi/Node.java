@@ -25,9 +25,12 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.Optional;
 import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The node service. The mount server stages a volume, and a bind mount of its directory or its device publishes it.
 record Node(MountHost host) {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.csi");
     private static final int STAGE_UNSTAGE_VOLUME = 1;
     private static final int GET_VOLUME_STATS = 2;
     private static final int EXPAND_VOLUME = 3;
@@ -98,7 +101,12 @@ record Node(MountHost host) {
             Device _ = stage(id, staging, request.getVolumeCapability());
             // The volume may be larger than its source, or have grown while it was not staged.
             if (MountTable.top(staging).filter(it -> !it.readOnly()).isPresent()) {
-                var _ = host.call(ClaimCalls.GROW, new VolumeCalls.Named(id));
+                try {
+                    var _ = host.call(ClaimCalls.GROW, new VolumeCalls.Named(id));
+                } catch (IOException e) {
+                    // The workload needs its data more than the space. NodeExpandVolume reports the failure.
+                    LOG.warn("{} is staged, but its file system may not fill it: {}", id, e.getMessage());
+                }
             }
         });
     }

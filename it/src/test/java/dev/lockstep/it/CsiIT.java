@@ -300,6 +300,12 @@ class CsiIT {
         // The target of an earlier volume whose device had this number looks the same.
         alpha.call(UNPUBLISH, at("earlier", "/run/reader"));
         alpha.run("umount /run/map; test ! -e /run/reader");
+        alpha.call(UNPUBLISH, at(id, "/run/pod"));
+        // A file system that cannot be grown is still usable.
+        alpha.call(PUBLISH, target(id, "/run/pod", BLOCK));
+        alpha.run("mkfs.ext2 -q -b 4096 /run/pod");
+        alpha.call(UNPUBLISH, at(id, "/run/pod"));
+        attach(alpha, id, FILES);
         detach(alpha, id);
         alpha.call(DELETE, id(id));
     }
