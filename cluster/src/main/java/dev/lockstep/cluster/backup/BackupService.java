@@ -168,7 +168,7 @@ public final class BackupService implements AutoCloseable {
         String remedy = Location.isS3(destination.repo())
                 ? ""
                 : ". Every host must mount the same file system there, writable by the user lockstep."
-                        + " Outside /var/lib/lockstep, add ReadWritePaths=PATH with `systemctl edit lockstep@cluster`";
+                        + " The service cannot see /home and /tmp";
         return new IOException("on %s: %s%s".formatted(host, cause.getMessage(), remedy), cause);
     }
 
