@@ -188,6 +188,11 @@ final class Mapping {
                 failure());
     }
 
+    /// Whether the device rejects writes, and therefore the replay of a journal.
+    boolean isReadOnly() {
+        return state.claim().isEmpty() && overlay == null;
+    }
+
     /// Whether the whole source reads as zeroes.
     boolean isEmpty() throws IOException, InterruptedException {
         // A program that has the device open may have written to its cache.

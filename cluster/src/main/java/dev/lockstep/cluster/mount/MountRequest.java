@@ -83,6 +83,11 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
     /// Mounts a mapping, after formatting it if that was requested and it is empty.
     void apply(Mapping mapping) throws IOException, InterruptedException {
         FileSystem fileSystem = mapping.fileSystem();
+        if (mapping.isReadOnly()) {
+            throw new IOException(
+                    "it is mapped read-only, which prevents a journal replay; run `lockstep volume unmap %s` first"
+                            .formatted(mapping.state().source()));
+        }
         String type = fileSystem.type();
         if (type.isEmpty()) {
             if (!mapping.isEmpty()) {
