@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.claim.MountServerLink;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
@@ -20,6 +21,11 @@ public final class SimulatedMounts implements MountServerLink {
 
     /// By the claim's ID.
     private final Map<String, ClaimedDisk> disks = new TreeMap<>();
+
+    /// What each freeze does before it returns.
+    private Task.Action onFreeze = () -> {};
+
+    private boolean frozen;
 
     SimulatedMounts(SimulatedHost host) {
         this.host = host;
@@ -45,6 +51,15 @@ public final class SimulatedMounts implements MountServerLink {
         }
     }
 
+    public void onFreeze(Task.Action action) {
+        onFreeze = action;
+    }
+
+    /// Whether a freeze has had no thaw. Unlike a real one, it does not end by itself.
+    public boolean isFrozen() {
+        return frozen;
+    }
+
     void powerOff() {
         disks.values().forEach(ClaimedDisk::close);
         disks.clear();
@@ -66,6 +81,14 @@ public final class SimulatedMounts implements MountServerLink {
                 .perform(it ->
                         Optional.ofNullable(disks.get(it.claim())).ifPresent(disk -> disk.fail(ClaimedDisk.REVOKED)))
                 .register(server);
+        ClaimCalls.FREEZE
+                .serve(it -> {
+                    frozen = disks.containsKey(it.claim());
+                    onFreeze.run();
+                    return new ClaimCalls.Applied(frozen);
+                })
+                .register(server);
+        ClaimCalls.THAW.perform(_ -> frozen = false).register(server);
         return Optional.of(Connection.to(server));
     }
 }

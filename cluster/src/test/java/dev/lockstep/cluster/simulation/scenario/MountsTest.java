@@ -5,7 +5,10 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
@@ -19,6 +22,7 @@ import dev.lockstep.cluster.procedure.DrainProcedure;
 import dev.lockstep.cluster.procedure.ShutdownProcedure;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.simulation.SimulatedMounts;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
@@ -26,8 +30,10 @@ import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 /// The claims on mounted volumes, their fence, and the disks of their holders.
@@ -193,6 +199,126 @@ class MountsTest {
             var _ = bravo.create(VOLUME, VolumeSite.VOLUME_BYTES, 2);
             cluster.start("alpha");
             assertRejected(ClaimedDisk.REVOKED, () -> write(disk, 3));
+        });
+    }
+
+    @Test
+    void a_recovery_from_an_outdated_copy_fails_the_device_while_its_service_runs() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> members = cluster.create(2);
+            String holder = Stream.of(ALL)
+                    .filter(it -> !members.contains(it))
+                    .findFirst()
+                    .orElseThrow();
+            ClaimedDisk disk = mounts(cluster, holder).map(VOLUME, false);
+            cluster.kill(members.getLast());
+            write(disk, 3);
+            var _ = cluster.awaitVolume(holder, it -> it.inSync() == 1);
+            cluster.kill(members.getFirst());
+            Task<Boolean> waiting = startWrite(disk, 4);
+            cluster.start(members.getLast());
+            Time.sleep(Duration.ofSeconds(20));
+            var _ = cluster.on(holder).recover(VOLUME, members.getLast(), true);
+            assertThrows(IOException.class, () -> waiting.await(Duration.ofMinutes(2), "it hangs"));
+            assertTrue(waiting.join(Duration.ZERO));
+            assertThrows(IOException.class, () -> assertWritten(disk, 1));
+            cluster.awaitAttention(holder, "lost writes");
+        });
+    }
+
+    @Test
+    void an_isolated_primary_cannot_write_after_a_forced_mount() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk stale = createOnAlpha(cluster);
+            Stream.of("bravo", "charlie", SimulatedEtcd.EXTERNAL)
+                    .forEach(it -> cluster.site().topology().setCut("alpha", it, true));
+            Task<Boolean> late = startWrite(stale, 3);
+            ClaimedDisk taken = mounts(cluster, "bravo").map(VOLUME, true);
+            taken.write(3 * 4096, ByteBuffer.allocate(4096), WriteFlag.DURABLE);
+            cluster.site().topology().repairLinks();
+            assertRejected(ClaimedDisk.REVOKED, () -> late.await(Duration.ofMinutes(2), "it hangs"));
+            var _ = cluster.awaitVolume("bravo", VolumeStatus::settled);
+            mounts(cluster, "bravo").unmap(VOLUME, taken);
+            mounts(cluster, "alpha").unmap(VOLUME, stale);
+            ClaimedDisk again = mounts(cluster, "alpha").map(VOLUME, false);
+            var _ = cluster.awaitVolume("bravo", it -> "alpha".equals(it.primary()));
+            ByteBuffer block = ByteBuffer.allocate(4096);
+            again.read(3 * 4096, block);
+            assertEquals(ByteBuffer.allocate(4096), block.clear());
+        });
+    }
+
+    @Test
+    void a_device_waits_through_a_forced_shutdown_and_the_loss_of_etcd() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            var _ = new ShutdownProcedure(cluster.on("bravo"), true, _ -> {}).run(Duration.ZERO);
+            Task<Boolean> waiting = startWrite(disk, 3);
+            assertFalse(waiting.join(Duration.ofMinutes(2)));
+            cluster.start(ALL);
+            assertTrue(waiting.await(Duration.ofMinutes(2), "it hangs"));
+
+            var _ = cluster.awaitVolume("bravo", VolumeStatus::settled);
+            cluster.kill(ALL);
+            cluster.site().etcd().wipe();
+            cluster.start(ALL);
+            waiting = startWrite(disk, 4);
+            cluster.awaitAttention("bravo", "cluster recover");
+            assertTrue(cluster.on("bravo").recover(false).restored());
+            assertTrue(waiting.await(Duration.ofMinutes(2), "it hangs"));
+            assertRejected("held by alpha", () -> mounts(cluster, "bravo").map(VOLUME, false));
+            assertWritten(disk, 1, 2, 3, 4);
+        });
+    }
+
+    @Test
+    void a_drain_leaves_the_mount_and_the_last_replica_delays_its_stop() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            String member = cluster.create(1).getFirst();
+            ClaimedDisk disk = mounts(cluster, member).map(VOLUME, false);
+            List<String> progress = new ArrayList<>();
+            new DrainProcedure(cluster.on(member), member, progress::add).drain(true, false, true);
+            assertTrue(progress.toString().contains(member + " still holds vm1"), progress::toString);
+            write(disk, 2);
+
+            String next = cluster.awaitVolume(member, VolumeStatus::settled)
+                    .members()
+                    .getFirst()
+                    .host();
+            assertNotEquals(member, next);
+            Task<?> stop = Task.run("stop", cluster.site().host(next)::stop);
+            assertFalse(stop.join(Duration.ofSeconds(10)));
+            write(disk, 3);
+            mounts(cluster, member).unmap(VOLUME, disk);
+            assertTrue(stop.join(Duration.ofSeconds(5)));
+        });
+    }
+
+    @Test
+    void a_schedule_freezes_a_mounted_volume_and_a_failed_snapshot_thaws_it() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            SimulatedMounts mounts = mounts(cluster, "alpha");
+            ClusterClient alpha = cluster.on("alpha");
+            mounts.onFreeze(() -> cluster.kill("bravo", "charlie"));
+            assertThrows(
+                    IOException.class,
+                    () -> alpha.call(
+                            SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@failed"), false, true, false)));
+            assertFalse(mounts.isFrozen());
+            cluster.start("bravo", "charlie");
+            mounts.onFreeze(() -> write(disk, 3));
+
+            var _ = alpha.call(
+                    SnapshotCalls.SCHEDULE,
+                    new SnapshotCalls.SetSchedule(new ScheduleRequest(VOLUME, null, 20, 1, 0, 0, 0, 0, "UTC"), true));
+            Task.Work<List<Boolean>> quiesced =
+                    () -> Stream.of(alpha.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(VOLUME, false)))
+                            .map(it -> it.quiesced())
+                            .toList();
+            var _ = await(quiesced, it -> it.contains(true) && !mounts.isFrozen());
+            mounts.unmap(VOLUME, disk);
+            var _ = await(quiesced, it -> it.contains(false));
         });
     }
 }
