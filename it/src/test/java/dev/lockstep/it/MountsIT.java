@@ -6,6 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.NeedsRoot;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.MethodOrderer;
@@ -36,11 +38,18 @@ class MountsIT {
               for n in {0..127}; do echo "b /dev/loop$n 600 - - - 7:$n"; done; } >/etc/tmpfiles.d/mounts.conf
             systemd-tmpfiles --create mounts.conf""";
 
-    /// Ends at the first error. `EXTRA` also flushes the deletion of the journal, which is the commit.
     private static final String COMMIT = """
-            systemd-run -u orders sh -c 'while sqlite3 /srv/db/shop.db \
-              "PRAGMA synchronous = EXTRA; INSERT INTO orders DEFAULT VALUES; SELECT max(number) FROM orders" >>/share/acknowledged
-            do sleep 0.02; done'""";
+            cat >commit <<'END'
+            %s
+            END
+            systemd-run -u orders sh -c 'sh /root/commit >>/share/acknowledged'""".formatted(GUIDE.get("while sqlite3"));
+
+    /// The freeze holds the file system's lock, and waits for the service.
+    private static final String START_DURING_FREEZE = """
+            systemctl stop lockstep@cluster
+            systemd-run -u freeze sh -c 'fsfreeze -f /srv/logs; fsfreeze -u /srv/logs'
+            until pgrep -r D fsfreeze; do sleep 0.1; done
+            systemctl start lockstep@cluster; lockstep cluster status --wait""";
 
     /// The kernel outlives a host, so this marks the host's loop devices for removal after their last use.
     private static final String FREE_LOOP_DEVICES = """
@@ -92,11 +101,8 @@ class MountsIT {
     private static void assertAllCommits(Host host) {
         host.run("sort -ncu /share/acknowledged");
         String last = host.run("tail -n 1 /share/acknowledged");
-        assertEquals(
-                "ok\n" + last,
-                host.run(
-                        "sqlite3 /srv/db/shop.db 'PRAGMA integrity_check; SELECT count(*) FROM orders WHERE number <= %s'"
-                                .formatted(last)));
+        String check = GUIDE.get("sqlite3 /srv/db/shop.db 'PRAGMA integrity_check");
+        assertEquals("ok\n" + last, host.run(check.replace("LAST", last)));
     }
 
     @Test
@@ -122,7 +128,10 @@ class MountsIT {
         alpha.run("echo cached >/srv/db/unflushed");
         bravo.run(GUIDE.get("lockstep snapshot create") + "\ngrep cached /mnt/before/unflushed");
         assertRejected("Read-only", bravo, "touch /mnt/before/new");
-        bravo.run(read.formatted("/mnt/before"));
+        bravo.run(read.formatted("/mnt/before") + "; lockstep volume map db@before");
+        assertRejected("volume unmap db@before", bravo, "lockstep volume mount db@before /mnt/before");
+        assertRejected("URI", alpha, "mount -t lockstep nbd://127.0.0.1:1/db /mnt");
+        bravo.run("lockstep volume unmap db@before");
         // Without a freeze, only the journal has this file.
         alpha.run("echo logged >/srv/db/flushed; sync /srv/db/flushed");
         bravo.run("lockstep backup run --volume db --repo /var/lib/lockstep/backups");
@@ -149,6 +158,8 @@ class MountsIT {
         String full =
                 alpha.run("head -c 8M /dev/urandom >/srv/logs/big; sync -f /srv/logs; rm /srv/logs/big; echo " + used);
         alpha.eventually("sync -f /srv/logs; fstrim /srv/logs; ((%s < %s - 4))".formatted(used, full));
+        alpha.run("echo cached >/srv/logs/frozen; " + START_DURING_FREEZE);
+        alpha.run("while systemctl is-active -q freeze; do sleep 0.1; done");
         alpha.run("echo cached >/srv/logs/last; lockstep volume unmount logs --force; %s; grep cached /srv/logs/last"
                 .formatted(mount));
         alpha.run("umount /srv/logs; lockstep volume delete logs");
@@ -210,14 +221,19 @@ class MountsIT {
 
     @Test
     @Order(8)
-    void fstab_mounts_after_a_reboot_and_after_a_crash_of_the_mount_server() {
+    void fstab_mounts_after_a_reboot_and_a_unit_after_a_crash_of_the_mount_server() {
         alpha.run("echo '%s' >>/etc/fstab; systemctl daemon-reload; mount /srv/db".formatted(GUIDE.get("db /srv/db")));
         alpha.run("mount -o remount,noatime /srv/db; lockstep cluster status --wait; echo cached >/srv/db/last");
         alpha.reboot().run();
         alpha.eventually("systemctl is-active srv-db.mount");
         alpha.run("grep new /srv/db/alpha; grep cached /srv/db/last; systemctl kill -s KILL lockstep-mounts");
         alpha.eventually("(lockstep cluster status || :) | grep 'device has failed'");
-        alpha.run("systemctl restart srv-db.mount");
+        alpha.run("""
+                sed -i /lockstep/d /etc/fstab
+                echo '[Mount]' Where=/srv/db %s | tr ' ' '\\n' >/etc/systemd/system/srv-db.mount
+                systemctl daemon-reload; systemctl restart srv-db.mount""".formatted(Stream.of("What=", "Type=", "Options=", "TimeoutSec=")
+                .map(GUIDE::get)
+                .collect(Collectors.joining(" "))));
         assertAllCommits(alpha);
         alpha.run("systemctl stop lockstep-mounts");
         bravo.run("e2fsck -fn \"$(%s)\"; %s"
