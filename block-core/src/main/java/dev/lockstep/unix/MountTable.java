@@ -29,7 +29,17 @@ public final class MountTable {
             String path,
             boolean readOnly,
             String type,
-            String source) {}
+            String source) {
+        /// Whether it can be the bind mount of a device's node.
+        public boolean showsNode() {
+            return type.equals("devtmpfs") || type.equals("tmpfs");
+        }
+
+        /// Returns the path of the device whose file system or node it shows, if it shows one.
+        public String devicePath() {
+            return showsNode() ? "/dev" + root : source;
+        }
+    }
 
     private MountTable() {}
 

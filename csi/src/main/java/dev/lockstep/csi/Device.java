@@ -12,7 +12,6 @@ import java.lang.foreign.ValueLayout;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
-import java.util.Set;
 import java.util.stream.Stream;
 
 /// The block device of a staged volume, and the mounts of its file system or of its node.
@@ -30,17 +29,8 @@ record Device(String path) {
     private static final int MOVE_MOUNT = 429;
     private static final int MOUNT_SETATTR = 442;
 
-    /// Returns the device whose file system or node a mount shows.
-    static Device of(MountTable.Entry mount) {
-        return new Device(isNode(mount) ? "/dev" + mount.root() : mount.source());
-    }
-
-    static boolean isNode(MountTable.Entry mount) {
-        return Set.of("devtmpfs", "tmpfs").contains(mount.type());
-    }
-
     List<MountTable.Entry> mounts() throws IOException {
-        return MountTable.read().stream().filter(it -> of(it).equals(this)).toList();
+        return MountTable.read().stream().filter(it -> it.devicePath().equals(path)).toList();
     }
 
     /// Returns the mounts that are not on a path. Propagation can show one mount under several paths.

@@ -144,7 +144,7 @@ record Node(MountHost host) {
         String type = capability.getMount().getFsType();
         List<MountTable.Entry> mounts = device.mounts();
         for (MountTable.Entry mount : mounts) {
-            if (Device.isNode(mount) != capability.hasBlock()
+            if (mount.showsNode() != capability.hasBlock()
                     || (!type.isEmpty() && !type.equals(mount.type()))
                     || (capability.hasMount()
                             && mount.path().equals(staging.toString())
@@ -218,7 +218,7 @@ record Node(MountHost host) {
             Device device = stage(id, staging, capability);
             MountTable.Entry present = MountTable.top(target).orElse(null);
             if (present != null) {
-                if (!Device.of(present).equals(device) || present.readOnly() != readOnly) {
+                if (!present.devicePath().equals(device.path()) || present.readOnly() != readOnly) {
                     throw rejection(
                             Status.ALREADY_EXISTS,
                             "%s has another volume, or another access to this one; unpublish that first"
@@ -255,9 +255,9 @@ record Node(MountHost host) {
             MountTable.Entry mount = MountTable.top(target).orElse(null);
             if (mount != null) {
                 // The node of a device that was removed by hand may now lead to another volume, and must go.
-                Optional<Attachment> owner = Device.isNode(mount)
+                Optional<Attachment> owner = mount.showsNode()
                         ? Optional.empty()
-                        : find(Device.of(mount).path());
+                        : find(mount.devicePath());
                 if (owner.filter(it -> !it.source().equals(id)).isPresent()) {
                     return;
                 }
@@ -277,7 +277,7 @@ record Node(MountHost host) {
         Attachment present = findVolume(required("volume_id", id)).orElse(null);
         if (present != null && path.startsWith("/") && !present.device().isEmpty()) {
             boolean isThere = MountTable.top(resolve("volume_path", path))
-                    .map(it -> Device.of(it).path().equals(present.device()))
+                    .map(it -> it.devicePath().equals(present.device()))
                     .orElse(present.directories().isEmpty() && path.equals(stagingPath));
             if (isThere) {
                 return present;

@@ -278,6 +278,7 @@ class CsiIT {
         assertFails(NOT_FOUND, CLAIM, alpha.claim(id).setNodeId("zulu"));
         attach(alpha, id, BLOCK);
         alpha.run("test -b /run/pod; echo raw | dd of=/run/pod conv=fsync");
+        assertTrue(alpha.attempt("lockstep volume unmap " + id).errors().contains("still in use"));
         assertFails(ALREADY_EXISTS, STAGE, staging(id, FILES));
         assertFails(FAILED_PRECONDITION, UNSTAGE, at(id, "/run/" + id));
         assertFails(

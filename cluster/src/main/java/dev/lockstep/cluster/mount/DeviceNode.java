@@ -4,6 +4,7 @@ import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.unix.Descriptor;
+import dev.lockstep.unix.MountTable;
 import dev.lockstep.unix.Syscall;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -88,9 +89,11 @@ record DeviceNode(String path, String owner) {
         }
     }
 
-    /// Rejects a device that a process or a loop device has open, or that is mounted in any namespace.
+    /// Rejects a device that a process or a loop device has open, or that is mounted in any namespace. A bind
+    /// mount of its node counts too, because that would lead to the next volume that receives the number.
     void requireUnused() throws IOException, InterruptedException {
-        awaitUnused(() -> hasExclusiveUser() || hasOpenFile() || backsLoopDevice());
+        awaitUnused(() -> hasExclusiveUser() || hasOpenFile() || backsLoopDevice()
+                || MountTable.read().stream().anyMatch(it -> it.devicePath().equals(path)));
     }
 
     private void awaitUnused(Task.Work<Boolean> isUsed) throws IOException, InterruptedException {
