@@ -30,7 +30,9 @@ record Device(String path) {
     private static final int MOUNT_SETATTR = 442;
 
     List<MountTable.Entry> mounts() throws IOException {
-        return MountTable.read().stream().filter(it -> it.devicePath().equals(path)).toList();
+        return MountTable.read().stream()
+                .filter(it -> it.devicePath().equals(path))
+                .toList();
     }
 
     /// Returns the mounts that are not on a path. Propagation can show one mount under several paths.

@@ -255,9 +255,7 @@ record Node(MountHost host) {
             MountTable.Entry mount = MountTable.top(target).orElse(null);
             if (mount != null) {
                 // The node of a device that was removed by hand may now lead to another volume, and must go.
-                Optional<Attachment> owner = mount.showsNode()
-                        ? Optional.empty()
-                        : find(mount.devicePath());
+                Optional<Attachment> owner = mount.showsNode() ? Optional.empty() : find(mount.devicePath());
                 if (owner.filter(it -> !it.source().equals(id)).isPresent()) {
                     return;
                 }

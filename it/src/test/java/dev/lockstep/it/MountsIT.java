@@ -210,17 +210,20 @@ class MountsIT {
     }
 
     @Test
-    @Order(7)
+    @Order(8)
     void the_package_of_the_csi_driver_provides_its_service() {
         Guide guide = Guide.read("csi");
         charlie.run(guide.get("apt-get install") + "\n" + guide.get("systemctl enable"));
         charlie.run("cd /var/lib/kubelet; test -S plugins/csi.lockstep.dev/csi.sock; test -S plugins_registry/*.sock");
+        charlie.run("systemctl stop lockstep@cluster; ! systemctl is-active lockstep-csi");
+        charlie.run("systemctl start lockstep@cluster");
+        charlie.eventually("systemctl is-active lockstep-csi && lockstep cluster status --wait");
         charlie.run("test -f %s/kubernetes.yaml; dpkg -r lockstep-csi".formatted(guide.get("/usr/share")));
         charlie.run("test ! -e /var/lib/kubelet/plugins/csi.lockstep.dev/csi.sock");
     }
 
     @Test
-    @Order(8)
+    @Order(9)
     void fstab_mounts_after_a_reboot_and_a_unit_after_a_crash_of_the_mount_server() {
         alpha.run("echo '%s' >>/etc/fstab; systemctl daemon-reload; mount /srv/db".formatted(GUIDE.get("db /srv/db")));
         alpha.run("mount -o remount,noatime /srv/db; lockstep cluster status --wait; echo cached >/srv/db/last");

@@ -92,7 +92,9 @@ record DeviceNode(String path, String owner) {
     /// Rejects a device that a process or a loop device has open, or that is mounted in any namespace. A bind
     /// mount of its node counts too, because that would lead to the next volume that receives the number.
     void requireUnused() throws IOException, InterruptedException {
-        awaitUnused(() -> hasExclusiveUser() || hasOpenFile() || backsLoopDevice()
+        awaitUnused(() -> hasExclusiveUser()
+                || hasOpenFile()
+                || backsLoopDevice()
                 || MountTable.read().stream().anyMatch(it -> it.devicePath().equals(path)));
     }
 

@@ -33,6 +33,8 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
             @Argument("Only volumes whose names begin with this.")
             String prefix) {}
 
+    /// One volume.
+    ///
     /// @param sizeBytes the requested size, which the replicas may not have yet
     /// @param creating whether the command that creates it is still running
     /// @param cloning whether it still depends on the snapshot from which it was created
