@@ -45,7 +45,7 @@ final class Access {
             if (!MODES.contains(mode)) {
                 return Optional.of(
                         "the access mode %s is not supported, because one node at a time holds a volume; choose a single-node mode, such as ReadWriteOnce"
-                                .formatted(mode));
+                                .formatted(mode.name()));
             }
             String type = capability.getMount().getFsType();
             if (!Set.of("", "ext4", "xfs").contains(type)) {

@@ -27,7 +27,7 @@ class OrchestratorsIT {
             {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "example"}, "spec": {
               "storageClassName": "lockstep", "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
               "claimRef": {"namespace": "default", "name": "example"},
-              "csi": {"driver": "csi.lockstep.dev", "volumeHandle": "%s", "fsType": "ext4"}}}
+              "csi": {"driver": "csi.lockstep.dev", "volumeHandle": "$id", "fsType": "ext4"}}}
             END""";
 
     private static final String CONFIRM_ATTACHMENT = """
@@ -86,7 +86,7 @@ class OrchestratorsIT {
             node.run("sed '1,/^---/d' snapshots.yaml | kubectl apply -f -");
             String id = node.create(CsiNode.volume("pvc-1", 1024, CsiNode.FILES));
             node.call("Controller/ControllerPublishVolume", node.claim(id));
-            node.run(PERSISTENT_VOLUME.formatted(id) + "\n" + CONFIRM_ATTACHMENT);
+            node.run(String.join("\n", "id=" + id, PERSISTENT_VOLUME, CONFIRM_ATTACHMENT));
             String starts = "await '(($(%s | wc -l) == %%d))'".formatted(GUIDE.get("kubectl logs"));
             node.run(starts.formatted(1));
             node.killDriver();
