@@ -15,6 +15,9 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.backup.BackupCalls;
+import dev.lockstep.cluster.backup.Destination;
+import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
@@ -319,6 +322,25 @@ class MountsTest {
             var _ = await(quiesced, it -> it.contains(true) && !mounts.isFrozen());
             mounts.unmap(VOLUME, disk);
             var _ = await(quiesced, it -> it.contains(false));
+        });
+    }
+
+    @Test
+    void a_backup_freezes_a_mounted_volume() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            ClusterClient bravo = cluster.on("bravo");
+            String repository = RecordJson.text(
+                    new Destination(cluster.site().shared().resolve("backups").toString(), null, null));
+            ScheduleRequest hourly = new ScheduleRequest(VOLUME, null, 3600, 1, 0, 0, 0, 0, "UTC");
+            var _ = bravo.call(
+                    BackupCalls.SCHEDULE,
+                    new BackupCalls.SetSchedule(hourly, repository, false, true, null, null, false));
+            var _ = await(
+                    () -> bravo.status().schedules().getFirst().runs().getFirst(), it -> it.lastSuccess() != null);
+            assertTrue(bravo.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(VOLUME, false))[0].quiesced());
+            assertFalse(mounts(cluster, "alpha").isFrozen());
+            mounts(cluster, "alpha").unmap(VOLUME, disk);
         });
     }
 }
