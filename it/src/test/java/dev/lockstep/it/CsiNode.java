@@ -74,7 +74,7 @@ final class CsiNode implements AutoCloseable {
     }
 
     private void start(String log, String arguments) {
-        run(": >log/%1$s; setsid lockstep %2$s &>>log/%1$s & echo $! >%1$s.pid; await 'grep ^ready: log/%1$s'"
+        run(": >log/%1$s; lockstep %2$s &>>log/%1$s & echo $! >%1$s.pid; await 'grep ^ready: log/%1$s'"
                 .formatted(log, arguments));
     }
 
