@@ -12,10 +12,14 @@ import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Mounts a volume through the kernel's NBD driver. Only the mount server runs in the [KernelGuest]; `socat` carries
 /// its sockets to a service and to commands outside.
+///
+/// It runs alone, because an emulated JVM needs minutes to start on a share of a core.
 @NeedsRoot
+@Isolated
 class KernelMountIT {
     private static final String BUILD_IMAGE = """
             root=$1/root
