@@ -20,6 +20,7 @@ import java.net.ConnectException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Optional;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// A machine with a pool and libvirt, on which the real [ClusterService] runs.
@@ -173,6 +174,12 @@ public final class SimulatedHost {
     /// Whether the service has started, and is not suspended.
     public boolean isServing() {
         return service != null && !isSuspended();
+    }
+
+    /// Returns a condition that holds for as long as the present process of the service exists.
+    public BooleanSupplier sameProcess() {
+        SimulatedProcess present = process;
+        return () -> present != null && present.isAlive();
     }
 
     boolean isSuspended() {

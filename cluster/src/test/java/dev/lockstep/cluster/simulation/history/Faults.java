@@ -23,6 +23,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -330,16 +331,19 @@ final class Faults {
         destroyed.remove(host);
     }
 
-    /// The status must name each host that responds, and whose pool has been read-only for some seconds.
+    /// The status must name each host that responds, and whose service has had a read-only pool for some seconds.
     void checkStatus() throws IOException, InterruptedException {
         List<SimulatedHost> readOnly = operator.runningHosts().stream()
                 .filter(it -> it.disk() == Condition.READ_ONLY)
                 .toList();
+        List<BooleanSupplier> unchanged =
+                readOnly.stream().map(SimulatedHost::sameProcess).toList();
         Time.sleep(Duration.ofSeconds(readOnly.isEmpty() ? 0 : 5));
         ClusterStatus status = operator.status();
         for (SimulatedHost host : readOnly) {
             Invariant.TRUTH.require(
                     host.disk() != Condition.READ_ONLY
+                            || !unchanged.get(readOnly.indexOf(host)).getAsBoolean()
                             || status.hosts().stream().noneMatch(it -> it.name().equals(host.name()) && it.online())
                             || status.problems().stream()
                                     .anyMatch(it -> host.name().equals(it.host())),
