@@ -133,6 +133,11 @@ public final class UnixSocket implements Channel {
         long _ = send(source, MSG_DONTWAIT);
     }
 
+    /// Whether the peer has closed its socket, rather than only its sending side. It does not block.
+    public boolean hasEnded() {
+        return send(ByteBuffer.allocate(0), MSG_DONTWAIT) < 0;
+    }
+
     private long send(ByteBuffer source, int flags, Descriptor... descriptors) {
         try (Arena arena = Arena.ofConfined()) {
             int length = Math.min(source.remaining(), TRANSFER_BYTES_MAX);

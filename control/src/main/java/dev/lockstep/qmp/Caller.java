@@ -15,6 +15,12 @@ public interface Caller {
     /// runs on one of the connection's threads and must not block.
     void whenGone(Runnable action);
 
+    /// Returns whether the client is known to have left. [#whenGone] may learn that only after the current command.
+    /// It does not block.
+    default boolean hasLeft() {
+        return false;
+    }
+
     /// Closes the connection. Queued messages may be lost.
     void disconnect();
 }

@@ -100,6 +100,11 @@ final class ServerConnection implements Caller {
     }
 
     @Override
+    public boolean hasLeft() {
+        return channel instanceof UnixConnection unix ? unix.hasEnded() : !channel.isOpen();
+    }
+
+    @Override
     public void disconnect() {
         List<Runnable> actions;
         lock.lock();

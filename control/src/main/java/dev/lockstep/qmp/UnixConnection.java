@@ -42,6 +42,10 @@ public final class UnixConnection implements ByteChannel {
         return received.getAndSet(NONE);
     }
 
+    boolean hasEnded() {
+        return socket.hasEnded();
+    }
+
     /// Keeps the first descriptor of a message; no command takes more than one.
     @Override
     public int read(ByteBuffer target) throws IOException {

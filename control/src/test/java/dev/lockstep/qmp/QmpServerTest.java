@@ -22,7 +22,9 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.LinkedBlockingQueue;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -76,6 +78,24 @@ class QmpServerTest {
             server.serve(late, "late client");
             assertFalse(late.isOpen());
         }
+    }
+
+    @Test
+    void a_running_command_can_tell_a_client_that_has_left_from_one_that_only_waits() throws Exception {
+        BlockingQueue<Caller> callers = new LinkedBlockingQueue<>();
+        server.register("long", List.of(), (_, caller) -> {
+            callers.add(caller);
+            slowMayEnd.await();
+            return Json.object();
+        });
+        Caller caller;
+        try (SocketChannel client = SocketChannel.open(address.socketAddress())) {
+            client.write(StandardCharsets.UTF_8.encode("{\"execute\":\"qmp_capabilities\"}{\"execute\":\"long\"}"));
+            client.shutdownOutput();
+            caller = callers.take();
+            assertFalse(caller.hasLeft());
+        }
+        assertTrue(caller.hasLeft());
     }
 
     @Test

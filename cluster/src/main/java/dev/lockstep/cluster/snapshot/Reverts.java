@@ -65,6 +65,12 @@ final class Reverts implements AutoCloseable {
         }
     }
 
+    /// Is asked before each step that discards data. The checks can take minutes, and an operator who has interrupted
+    /// the command may have written to the volume since.
+    interface Wanted {
+        void require() throws IOException;
+    }
+
     private final SnapshotHost host;
     private final GuestService guests;
     private final SnapshotService snapshots;
@@ -121,7 +127,7 @@ final class Reverts implements AutoCloseable {
     }
 
     /// Reverts one volume, and returns when it serves again.
-    void revert(Snapshot snapshot, boolean zeroLost) throws IOException, InterruptedException {
+    void revert(Snapshot snapshot, boolean zeroLost, Wanted wanted) throws IOException, InterruptedException {
         try (SnapshotService.Hold _ = snapshots.hold(List.of(snapshot), HOLDER)) {
             ClusterView view = host.store().view();
             Optional<String> guest = view.catalog().guestOf(snapshot.volume());
@@ -135,13 +141,14 @@ final class Reverts implements AutoCloseable {
             new RevertCheck(host, view, zeroLost).add(snapshot);
             if (guest.isPresent()) {
                 guests.stored().requireNoLocalDisks(view, guest.get());
+                wanted.require();
                 // This discards the guest's saved memory, which would not match the reverted disk.
                 guests.stored()
                         .replace(
                                 guest.get(),
                                 guests.definition(view, guest.get()).xml());
             }
-            revertVolume(snapshot);
+            revertVolume(snapshot, wanted);
         }
     }
 
@@ -190,11 +197,11 @@ final class Reverts implements AutoCloseable {
                 .toList();
     }
 
-    private void revertVolume(Snapshot snapshot) throws IOException, InterruptedException {
+    private void revertVolume(Snapshot snapshot, Wanted wanted) throws IOException, InterruptedException {
         Catalog catalog = host.store().view().catalog();
         VolumeRecord volume = new SnapshotIndex(catalog).requireVolume(snapshot);
         // A new primary may or may not have completed the revert, and a repetition is harmless.
-        for (int failovers = 1; !tryRevert(volume, snapshot, catalog.version()); failovers++) {
+        for (int failovers = 1; !tryRevert(volume, snapshot, catalog.version(), wanted); failovers++) {
             if (failovers == FAILOVERS_MAX) {
                 throw new IOException(
                         "the primary of %s keeps changing, and the volume may or may not be reverted; see `lockstep volume status %1$s`"
@@ -205,10 +212,11 @@ final class Reverts implements AutoCloseable {
     }
 
     /// Returns false after a failover.
-    private boolean tryRevert(VolumeRecord volume, Snapshot snapshot, long version)
+    private boolean tryRevert(VolumeRecord volume, Snapshot snapshot, long version, Wanted wanted)
             throws IOException, InterruptedException {
         String primary = primary(host.store().view(), volume);
         try (Primaries primaries = Primaries.connect(host, List.of(volume), snapshot.id())) {
+            wanted.require();
             var _ = primaries.run(Step.REVERT, version);
             return true;
         } catch (IOException e) {
@@ -253,7 +261,8 @@ final class Reverts implements AutoCloseable {
     }
 
     /// Reverts a guest's volumes and its definition.
-    void revert(String guest, SnapshotGroup group, boolean zeroLost) throws IOException, InterruptedException {
+    void revert(String guest, SnapshotGroup group, boolean zeroLost, Wanted wanted)
+            throws IOException, InterruptedException {
         ClusterView before = host.store().refresh();
         requireRestorable(before, Objects.requireNonNull(group.guest()));
         RevertCheck check = new RevertCheck(host, before, zeroLost);
@@ -272,6 +281,7 @@ final class Reverts implements AutoCloseable {
                 for (Snapshot snapshot : group.volumes()) {
                     VolumeRecord _ = new SnapshotIndex(view.catalog()).requireVolume(snapshot);
                 }
+                wanted.require();
                 return new CatalogEdit().put(Catalog.GUEST_REVERTS + guest, intent);
             });
             try {
@@ -293,7 +303,8 @@ final class Reverts implements AutoCloseable {
         Definition definition = Objects.requireNonNull(group.guest());
         guests.stored().replace(definition.name(), definition.xml());
         List<Snapshot> _ = Task.map(group.volumes(), it -> {
-            revertVolume(it);
+            // The intent is stored, so the guest cannot start before the revert is complete.
+            revertVolume(it, () -> {});
             return it;
         });
         end(guest, intent);

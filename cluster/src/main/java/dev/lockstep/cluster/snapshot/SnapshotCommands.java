@@ -21,12 +21,14 @@ import dev.lockstep.cluster.snapshot.SnapshotCalls.Revert;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
+import dev.lockstep.qmp.Caller;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.function.BiPredicate;
+import org.jspecify.annotations.Nullable;
 
 /// The commands that create, list, pin, limit, recover, delete, revert and schedule snapshots.
 record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts reverts, Scheduler scheduler) {
@@ -40,9 +42,9 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
                 SnapshotCalls.LIST.serve(it -> attempt("list the snapshots", () -> list(it))),
                 SnapshotCalls.DELETE.serve(
                         it -> attempt("delete the snapshot " + Names.quote(it.name()), () -> delete(it))),
-                SnapshotCalls.REVERT.serve(it -> attempt(
+                SnapshotCalls.REVERT.serve((it, caller) -> attempt(
                         (it.abandon() ? "abandon the revert to " : "revert to ") + Names.quote(it.name()),
-                        () -> revert(it))),
+                        () -> revert(it, caller))),
                 SnapshotCalls.PIN.serve(
                         it -> attempt("pin the snapshot " + Names.quote(it.name()), () -> pin(it, true))),
                 SnapshotCalls.UNPIN.serve(
@@ -228,22 +230,28 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         }
     }
 
-    private Nothing revert(Revert request) throws IOException, InterruptedException {
+    private Nothing revert(Revert request, @Nullable Caller caller) throws IOException, InterruptedException {
         ClusterView view = host.store().refresh();
         List<Snapshot> group = find(view, request.name(), request.guest());
         boolean zeroLost = Boolean.TRUE.equals(request.zeroLost());
         if (request.abandon() && zeroLost) {
             throw new IOException("--abandon writes nothing; omit --zero-lost");
         }
+        Reverts.Wanted wanted = () -> {
+            if (caller != null && caller.hasLeft()) {
+                throw new IOException("the command was interrupted");
+            }
+        };
         if (request.abandon()) {
             reverts.abandon(group);
         } else if (request.guest()) {
             reverts.revert(
                     SnapshotName.parse(request.name()).subject(),
                     new SnapshotIndex(view.catalog()).group(group),
-                    zeroLost);
+                    zeroLost,
+                    wanted);
         } else {
-            reverts.revert(group.getFirst(), zeroLost);
+            reverts.revert(group.getFirst(), zeroLost, wanted);
         }
         return Call.NOTHING;
     }

@@ -139,6 +139,11 @@ final class SimulatedConnection implements Connection, Caller {
     }
 
     @Override
+    public boolean hasLeft() {
+        return gone;
+    }
+
+    @Override
     public void disconnect() {
         send(() -> reset = true);
         end();

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.SnapshotStatus;
@@ -86,6 +87,31 @@ class SnapshotsTest {
             VolumeSite.assertRejected("snapshot unpin", () -> client.call(SnapshotCalls.DELETE, named(first)));
             var _ = client.call(SnapshotCalls.UNPIN, named(first));
             var _ = VolumeSite.await(() -> names(client), it -> !it.contains(first));
+        });
+    }
+
+    @Test
+    void a_revert_that_is_interrupted_during_its_checks_keeps_later_writes() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            SimulatedHost slow = cluster.site().host(cluster.create(3).getLast());
+            take(cluster, "before");
+            slow.setDisk(SimulatedPool.Condition.HUNG);
+            try (ClusterClient client = cluster.on("alpha")) {
+                SnapshotCalls.Revert revert = new SnapshotCalls.Revert("vm1@before", false, false);
+                VolumeSite.assertRejected(
+                        "in time", () -> client.call(SnapshotCalls.REVERT.within(Duration.ofSeconds(20)), revert));
+            }
+            write(cluster, 2);
+            slow.setDisk(SimulatedPool.Condition.WORKING);
+
+            // The revert pins its snapshot until it has ended.
+            ClusterClient client = cluster.on("alpha");
+            var _ = VolumeSite.await(
+                    () -> client.call(SnapshotCalls.LIST, new SnapshotCalls.Listing("vm1", false)),
+                    it -> it[0].pinnedBy().isEmpty());
+            try (BlockDevice disk = cluster.open("alpha")) {
+                VolumeSite.assertWritten(disk, 1, 2);
+            }
         });
     }
 
