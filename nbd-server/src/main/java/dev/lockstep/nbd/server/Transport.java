@@ -77,8 +77,7 @@ final class Transport {
         };
     }
 
-    /// One arena for each of the two loops of a typical server. Chunks are 16 MiB, but only their used pages take
-    /// memory.
+    /// One arena for each of the two loops of a typical server. An arena grows in chunks of 16 MiB.
     private static PooledByteBufAllocator allocator() {
         // Netty reads this property once, and has no API to set it.
         System.setProperty("io.netty.allocator.maxCachedBufferCapacity", String.valueOf(KEPT_BUFFER_BYTES_MAX));
