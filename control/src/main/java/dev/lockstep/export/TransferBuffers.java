@@ -6,7 +6,7 @@ import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.stream.IntStream;
 
-/// Page-aligned direct buffers of 4 KiB, 16 KiB and so on up to 1 MiB, for requests that run on virtual threads.
+/// Page-aligned direct buffers of 4 KiB, 16 KiB and so on up to 1 MiB, for requests that may block.
 /// Thread-safe.
 ///
 /// @hidden
@@ -14,7 +14,7 @@ public final class TransferBuffers {
     /// The size of the largest buffer.
     public static final int BYTES_MAX = 1 << 20;
 
-    /// The memory that the requests of one export may hold, and that the idle buffers of one size may take.
+    /// The memory that the requests of one vhost-user queue may hold, and that the idle buffers of one size may take.
     public static final int BUDGET_BYTES = 32 << 20;
 
     private static final int BYTES_MIN = 4 << 10;
@@ -38,11 +38,20 @@ public final class TransferBuffers {
         pool(buffer.capacity()).giveBack(buffer);
     }
 
+    /// Returns the memory that a buffer for some bytes takes.
+    public static int capacityFor(int bytes) {
+        return BYTES_MIN << (2 * index(bytes));
+    }
+
     private static Pool<ByteBuffer> pool(int bytes) {
+        return POOLS.get(index(bytes));
+    }
+
+    private static int index(int bytes) {
         int index = 0;
         while (BYTES_MIN << (2 * index) < bytes) {
             index++;
         }
-        return POOLS.get(index);
+        return index;
     }
 }

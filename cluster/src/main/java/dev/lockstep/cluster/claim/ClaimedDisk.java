@@ -99,7 +99,8 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
         this.claim = claim;
         this.service = service;
         this.network = network;
-        this.export = RemoteOptions.of(new NbdUri(export, claim.volume() + ClientServer.RESERVED));
+        this.export = RemoteOptions.of(new NbdUri(export, claim.volume() + ClientServer.RESERVED))
+                .withWaitersRead();
         checks = new Loop(claim.volume(), this::checkPeriodically);
     }
 

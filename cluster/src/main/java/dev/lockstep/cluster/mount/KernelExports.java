@@ -31,6 +31,9 @@ final class KernelExports {
     /// An NBD connection keeps its size. The export therefore has this one, and the kernel enforces the real one.
     private static final long NBD_EXPORT_BYTES = 1L << 60;
 
+    /// Bounds the buffers of each device, here and in the host's service.
+    private static final int FUSE_REQUEST_BYTES = 256 << 10;
+
     private static final int GREETING_BYTES = 18;
     private static final int FIXED_NEWSTYLE_WITHOUT_ZEROES = 3;
 
@@ -92,7 +95,7 @@ final class KernelExports {
         FuseServer fuse = FuseServer.mount(
                 export,
                 FIXED_SPACE,
-                new FuseOptions(Files.createFile(file), false, FuseOptions.AllowOther.OFF),
+                new FuseOptions(Files.createFile(file), false, FuseOptions.AllowOther.OFF, FUSE_REQUEST_BYTES),
                 () -> {});
         try {
             // Without direct I/O, a loop device has one request in flight.

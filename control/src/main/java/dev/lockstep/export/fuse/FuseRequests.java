@@ -2,7 +2,6 @@ package dev.lockstep.export.fuse;
 
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.export.TransferBuffers;
 import dev.lockstep.export.fuse.ExportedFile.Access;
 import dev.lockstep.unix.Descriptor;
 import java.io.IOException;
@@ -12,13 +11,13 @@ import java.nio.ByteOrder;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /// Decodes the kernel's requests for a file system that is one file, and sends the replies. The layouts are those of
-/// `<linux/fuse.h>`. One thread calls [#serveNext].
+/// `<linux/fuse.h>`. One thread at a time calls [#serveNext].
 final class FuseRequests {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.export");
 
@@ -74,9 +73,6 @@ final class FuseRequests {
     /// The size of the longest reply without data.
     private static final int REPLY_BYTES_MAX = 128;
 
-    /// The share of the memory budget that any request takes, which limits their number.
-    private static final int REQUEST_BYTES_MIN = 64 << 10;
-
     /// A request that may block.
     @FunctionalInterface
     private interface Work {
@@ -86,21 +82,21 @@ final class FuseRequests {
 
     private final Descriptor connection;
     private final ExportedFile file;
+    private final BlockingRequests blocking;
+    private final int requestBytesMax;
     private final AtomicInteger openFiles = new AtomicInteger();
-
-    /// One permit for each byte that requests on virtual threads may hold.
-    private final Semaphore budget = new Semaphore(TransferBuffers.BUDGET_BYTES);
-
     private final ByteBuffer request;
     private final ByteBuffer arguments;
 
     /// The page-aligned part of `request`: the data of a write, or the reply of any other request.
     private final ByteBuffer data;
 
-    FuseRequests(Descriptor connection, ExportedFile file) {
+    FuseRequests(Descriptor connection, ExportedFile file, BlockingRequests blocking, int requestBytesMax) {
         this.connection = connection;
         this.file = file;
-        ByteBuffer memory = CopyBuffers.allocate(2 * Libc.PAGE_BYTES + TransferBuffers.BYTES_MAX);
+        this.blocking = blocking;
+        this.requestBytesMax = requestBytesMax;
+        ByteBuffer memory = CopyBuffers.allocate(2 * Libc.PAGE_BYTES + requestBytesMax);
         int start = Libc.PAGE_BYTES - WRITE_ARGUMENT_BYTES - HEADER_BYTES;
         request = tail(memory, start);
         arguments = tail(memory, start + HEADER_BYTES);
@@ -115,7 +111,7 @@ final class FuseRequests {
         return openFiles.get() > 0;
     }
 
-    /// Reads a request if there is one, and answers it or passes it to a virtual thread.
+    /// Reads a request if there is one, and answers or starts it.
     ///
     /// @return the result of the read: a size, or a negated error number
     long serveNext() {
@@ -129,11 +125,6 @@ final class FuseRequests {
             }
         }
         return result;
-    }
-
-    /// Waits until the requests on virtual threads have been answered.
-    void awaitRequests() {
-        budget.acquireUninterruptibly(TransferBuffers.BUDGET_BYTES);
     }
 
     private void dispatch(int opcode, long id) throws FuseError {
@@ -169,8 +160,8 @@ final class FuseRequests {
                 .putInt(12, offered & INIT_FLAGS)
                 .putShort(16, BACKGROUND_MAX)
                 .putShort(18, BACKGROUND_MAX) // congestion_threshold
-                .putInt(20, TransferBuffers.BYTES_MAX) // max_write
-                .putShort(28, (short) (TransferBuffers.BYTES_MAX / Libc.PAGE_BYTES)) // max_pages
+                .putInt(20, requestBytesMax) // max_write
+                .putShort(28, (short) (requestBytesMax / Libc.PAGE_BYTES)) // max_pages
                 .putInt(32, INIT_FLAGS_2);
     }
 
@@ -243,7 +234,7 @@ final class FuseRequests {
             reply(id, data.rewind().limit(length));
             return;
         }
-        start(id, reserve(length), buffer -> {
+        start(id, length, _ -> {}, buffer -> {
             file.read(offset, buffer.limit(length));
             return buffer.flip();
         });
@@ -256,7 +247,7 @@ final class FuseRequests {
             reply(id, body(data, 8).putInt(0, length));
             return;
         }
-        start(id, reserve(length).put(data.clear().limit(length)).flip(), buffer -> {
+        start(id, length, it -> it.put(data.clear().limit(length)).flip(), buffer -> {
             int written = file.write(offset, buffer, durable);
             return body(buffer, 8).putInt(0, written);
         });
@@ -273,30 +264,17 @@ final class FuseRequests {
         start(id, buffer -> body(buffer, 8).putLong(0, file.seek(offset, wantsData)));
     }
 
-    /// Takes a buffer for [#start], and waits while the budget is used up.
-    private ByteBuffer reserve(int bytes) {
-        ByteBuffer buffer = TransferBuffers.take(bytes);
-        budget.acquireUninterruptibly(cost(buffer));
-        return buffer;
-    }
-
-    private static int cost(ByteBuffer buffer) {
-        return Math.max(buffer.capacity(), REQUEST_BYTES_MIN);
-    }
-
     private void start(long id, Work work) {
-        start(id, reserve(REPLY_BYTES_MAX), work);
+        start(id, REPLY_BYTES_MAX, _ -> {}, work);
     }
 
-    private void start(long id, ByteBuffer buffer, Work work) {
-        Thread.startVirtualThread(() -> {
+    private void start(long id, int bytes, Consumer<ByteBuffer> prepare, Work work) {
+        blocking.start(bytes, prepare, buffer -> {
             try {
-                reply(id, work.run(buffer));
+                ByteBuffer body = work.run(buffer);
+                return () -> reply(id, body);
             } catch (IOException | RuntimeException | Error e) {
-                fail(id, e);
-            } finally {
-                budget.release(cost(buffer));
-                TransferBuffers.giveBack(buffer);
+                return () -> fail(id, e);
             }
         });
     }

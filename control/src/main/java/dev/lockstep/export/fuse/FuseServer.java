@@ -4,9 +4,12 @@ import dev.lockstep.export.Endpoint;
 import dev.lockstep.export.Spinner;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.unix.Descriptor;
+import dev.lockstep.unix.LoopThreads;
+import dev.lockstep.unix.LoopThreads.Turn;
 import dev.lockstep.unix.Syscall;
 import java.io.IOException;
 import java.nio.file.Path;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -20,8 +23,12 @@ public final class FuseServer implements Endpoint {
     private final Path mountpoint;
     private final Mount mount;
     private final FuseRequests requests;
+    private final BlockingRequests blocking;
     private final Descriptor wakeUp;
-    private final Thread thread;
+    private final Runnable unmounted;
+    private final LoopThreads threads;
+    private final Spinner spinner = new Spinner();
+    private final CountDownLatch ended = new CountDownLatch(1);
 
     /// Set by the first of [#hangUp] and the loss of the mount.
     private final AtomicBoolean ending = new AtomicBoolean();
@@ -31,12 +38,23 @@ public final class FuseServer implements Endpoint {
     private FuseServer(Export export, DiskSpace space, FuseOptions options, Descriptor wakeUp, Runnable unmounted)
             throws IOException {
         this.wakeUp = wakeUp;
+        this.unmounted = unmounted;
         mountpoint = options.mountpoint();
         mount = Mount.create(options);
-        requests = new FuseRequests(
-                mount.connection(), new ExportedFile(export, space, options.growable(), mount.allowsOthers()));
-        thread = Thread.ofPlatform().name("fuse").daemon().unstarted(() -> run(unmounted));
-        thread.start();
+        try {
+            threads = new LoopThreads(
+                    this::turn,
+                    mount.connection().number(),
+                    Thread.ofPlatform().name("fuse").daemon().factory());
+        } catch (IOException e) {
+            mount.connection().close();
+            mount.unmount();
+            throw e;
+        }
+        blocking = new BlockingRequests(threads, options.requestBytesMax());
+        ExportedFile file = new ExportedFile(export, space, options.growable(), mount.allowsOthers());
+        requests = new FuseRequests(mount.connection(), file, blocking, options.requestBytesMax());
+        threads.start();
     }
 
     /// Mounts a disk.
@@ -53,19 +71,27 @@ public final class FuseServer implements Endpoint {
         }
     }
 
-    private void run(Runnable unmounted) {
-        Spinner spinner = new Spinner();
-        long result = 0;
-        // ENOENT means that a request was interrupted while it was being read.
-        while (!stopping && (result >= 0 || result == -FuseError.EAGAIN || result == -FuseError.ENOENT)) {
-            result = requests.serveNext();
-            if (result > 0) {
-                spinner.foundWork();
-            } else if (result == -FuseError.EAGAIN && !spinner.keepsPolling()) {
+    private Turn turn(boolean maySleep) {
+        boolean _ = threads.finishJobs();
+        long result = stopping ? -FuseError.ENODEV : requests.serveNext();
+        if (result == -FuseError.EAGAIN) {
+            if (maySleep && !spinner.keepsPolling()) {
                 boolean _ = mount.connection().awaitReadable(wakeUp);
             }
+            return Turn.IDLE;
         }
-        requests.awaitRequests();
+        // ENOENT means that a request was interrupted while it was being read.
+        if (result < 0 && result != -FuseError.ENOENT) {
+            end(result);
+            return Turn.ENDED;
+        }
+        spinner.foundWork();
+        return blocking.takeOffer() ? Turn.IDLE : Turn.BUSY;
+    }
+
+    /// @param result the negated error number of the last read
+    private void end(long result) {
+        blocking.awaitAll();
         mount.connection().close();
         wakeUp.close();
         if (ending.compareAndSet(false, true)) {
@@ -75,6 +101,7 @@ public final class FuseServer implements Endpoint {
                     result == -FuseError.ENODEV ? "another program has unmounted it" : Syscall.errorText(result));
             Thread.startVirtualThread(unmounted);
         }
+        ended.countDown();
     }
 
     @Override
@@ -93,12 +120,13 @@ public final class FuseServer implements Endpoint {
             }
             stopping = true;
             wakeUp.signal();
+            threads.wake();
         }
     }
 
     @Override
     public void close() throws InterruptedException {
         hangUp();
-        thread.join();
+        ended.await();
     }
 }

@@ -1,7 +1,6 @@
 package dev.lockstep.export.fuse;
 
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.export.TransferBuffers;
 import dev.lockstep.export.fuse.FuseOptions.AllowOther;
 import dev.lockstep.unix.Descriptor;
 import dev.lockstep.unix.MountTable;
@@ -38,12 +37,12 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
         Path path = prepare(options.mountpoint());
         try {
             try {
-                return mount(path, options.allowOther() != AllowOther.OFF);
+                return mount(path, options.requestBytesMax(), options.allowOther() != AllowOther.OFF);
             } catch (IOException e) {
                 if (options.allowOther() != AllowOther.AUTO) {
                     throw e;
                 }
-                return mount(path, false);
+                return mount(path, options.requestBytesMax(), false);
             }
         } catch (IOException e) {
             throw new IOException("cannot mount on '%s': %s".formatted(options.mountpoint(), e.getMessage()), e);
@@ -95,9 +94,9 @@ record Mount(Descriptor connection, boolean allowsOthers, String device) {
         }
     }
 
-    private static Mount mount(Path path, boolean allowsOthers) throws IOException {
-        String options = "default_permissions,max_read=%d%s"
-                .formatted(TransferBuffers.BYTES_MAX, allowsOthers ? ",allow_other" : "");
+    private static Mount mount(Path path, int readBytesMax, boolean allowsOthers) throws IOException {
+        String options =
+                "default_permissions,max_read=%d%s".formatted(readBytesMax, allowsOthers ? ",allow_other" : "");
         Optional<Descriptor> direct = mountDirectly(path, options);
         Descriptor connection = direct.isPresent()
                 ? direct.get()
