@@ -3,6 +3,7 @@ package dev.lockstep.cluster.snapshot;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
+import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -63,12 +64,6 @@ final class Reverts implements AutoCloseable {
             Objects.requireNonNull(host);
             Objects.requireNonNull(token);
         }
-    }
-
-    /// Is asked before each step that discards data. The checks can take minutes, and an operator who has interrupted
-    /// the command may have written to the volume since.
-    interface Wanted {
-        void require() throws IOException;
     }
 
     private final SnapshotHost host;

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.snapshot;
 
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
@@ -21,14 +22,12 @@ import dev.lockstep.cluster.snapshot.SnapshotCalls.Revert;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
-import dev.lockstep.qmp.Caller;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.function.BiPredicate;
-import org.jspecify.annotations.Nullable;
 
 /// The commands that create, list, pin, limit, recover, delete, revert and schedule snapshots.
 record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts reverts, Scheduler scheduler) {
@@ -40,11 +39,11 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
                 SnapshotCalls.CREATE.serve(it ->
                         attempt("create the snapshot " + Names.quote(String.join(" ", it.names())), () -> create(it))),
                 SnapshotCalls.LIST.serve(it -> attempt("list the snapshots", () -> list(it))),
-                SnapshotCalls.DELETE.serve(
-                        it -> attempt("delete the snapshot " + Names.quote(it.name()), () -> delete(it))),
+                SnapshotCalls.DELETE.serve((it, caller) ->
+                        attempt("delete the snapshot " + Names.quote(it.name()), () -> delete(it, Wanted.by(caller)))),
                 SnapshotCalls.REVERT.serve((it, caller) -> attempt(
                         (it.abandon() ? "abandon the revert to " : "revert to ") + Names.quote(it.name()),
-                        () -> revert(it, caller))),
+                        () -> revert(it, Wanted.by(caller)))),
                 SnapshotCalls.PIN.serve(
                         it -> attempt("pin the snapshot " + Names.quote(it.name()), () -> pin(it, true))),
                 SnapshotCalls.UNPIN.serve(
@@ -196,7 +195,7 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         return Call.NOTHING;
     }
 
-    private Deleted delete(Delete request) throws IOException, InterruptedException {
+    private Deleted delete(Delete request, Wanted wanted) throws IOException, InterruptedException {
         ClusterView view = host.store().refresh();
         List<Snapshot> doomed = find(view, request.name(), request.guest());
         Snapshot first = doomed.getFirst();
@@ -206,6 +205,7 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         }
         poll(doomed, (copies, it) -> copies.readers(it).isEmpty(), VolumeStatus.DISCONNECT_TIMEOUT)
                 .requireNoClients(doomed);
+        wanted.require();
         snapshots.delete(doomed);
         // The name is then gone from the exports, and the space is free, on the hosts that respond.
         host.awaitCatalog(host.store().view().catalog().version());
@@ -230,18 +230,13 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         }
     }
 
-    private Nothing revert(Revert request, @Nullable Caller caller) throws IOException, InterruptedException {
+    private Nothing revert(Revert request, Wanted wanted) throws IOException, InterruptedException {
         ClusterView view = host.store().refresh();
         List<Snapshot> group = find(view, request.name(), request.guest());
         boolean zeroLost = Boolean.TRUE.equals(request.zeroLost());
         if (request.abandon() && zeroLost) {
             throw new IOException("--abandon writes nothing; omit --zero-lost");
         }
-        Reverts.Wanted wanted = () -> {
-            if (caller != null && caller.hasLeft()) {
-                throw new IOException("the command was interrupted");
-            }
-        };
         if (request.abandon()) {
             reverts.abandon(group);
         } else if (request.guest()) {

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.volume;
 
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
@@ -101,8 +102,8 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
     }
 
     public List<Command<?>> commands() {
-        return List.of(LIST.serve(it -> list(it.name())), DELETE.serve(it -> {
-            host.attempt("delete the guest", it.name(), () -> delete(it));
+        return List.of(LIST.serve(it -> list(it.name())), DELETE.serve((it, caller) -> {
+            host.attempt("delete the guest", it.name(), () -> delete(it, Wanted.by(caller)));
             return new Deleted(DeletedGuest.pendingHosts(host.view(), it.uuid()));
         }));
     }
@@ -183,7 +184,7 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
                 .findFirst();
     }
 
-    private void delete(Request request) throws IOException, InterruptedException {
+    private void delete(Request request, Wanted wanted) throws IOException, InterruptedException {
         ClusterView before = host.store().refresh();
         Plan plan = check(before, request);
         CatalogEdit _ = edit(before, plan);
@@ -194,13 +195,14 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
                 throw new IOException("its volume %s: %s".formatted(volume.name(), e.getMessage()), e);
             }
         });
-        deleteFromOtherVolumes(before, plan);
+        deleteFromOtherVolumes(before, plan, wanted);
         ClusterView _ = host.store().update(view -> {
             Plan latest = check(view, request);
             if (!plan.volumes().stream()
                     .allMatch(it -> view.catalog().current(it).isPresent())) {
                 throw changed();
             }
+            wanted.require();
             return edit(view, latest);
         });
         for (int index = 0; index < reports.size(); index++) {
@@ -215,7 +217,8 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
 
     /// Deletes the guest's snapshots on the volumes that stay. They may be too many for one transaction, and a
     /// repeated command finds them only while the guest exists.
-    private void deleteFromOtherVolumes(ClusterView view, Plan plan) throws IOException, InterruptedException {
+    private void deleteFromOtherVolumes(ClusterView view, Plan plan, Wanted wanted)
+            throws IOException, InterruptedException {
         List<Snapshot> parts = plan.snapshots().stream()
                 .filter(it -> !plan.names().contains(it.volume()))
                 .toList();
@@ -223,6 +226,7 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
             new Copies(view, HostCalls.reports(host, view)).requireNoClients(parts);
         }
         for (Snapshot part : parts) {
+            wanted.require();
             snapshots.delete(List.of(part));
         }
     }

@@ -6,6 +6,7 @@ import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeCopies.Copy;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -70,8 +71,8 @@ public record RecoveryCommands(LocalHost host, VolumeWorkers workers, GuestServi
     public List<Command<?>> commands() {
         return List.of(
                 VolumeCalls.COPIES.serve(it -> copies(survey(it.name()))),
-                VolumeCalls.RECOVER.serve(it -> {
-                    host.attempt("recover the volume", it.name(), () -> recover(it));
+                VolumeCalls.RECOVER.serve((it, caller) -> {
+                    host.attempt("recover the volume", it.name(), () -> recover(it, Wanted.by(caller)));
                     return survey(it.name()).status();
                 }),
                 PROMOTE.perform(this::promote));
@@ -100,7 +101,7 @@ public record RecoveryCommands(LocalHost host, VolumeWorkers workers, GuestServi
                 status.notes());
     }
 
-    private void recover(Recover request) throws IOException, InterruptedException {
+    private void recover(Recover request, Wanted wanted) throws IOException, InterruptedException {
         Deadline deadline = Deadline.after(TIMEOUT);
         Survey survey = awaitStart(request);
         String id = survey.status().id();
@@ -114,6 +115,9 @@ public record RecoveryCommands(LocalHost host, VolumeWorkers workers, GuestServi
                                 String.join("; ", survey.status().notes())));
             }
             check(survey, request);
+            if (!promoted) {
+                wanted.require();
+            }
             try {
                 Nothing _ =
                         host.peers().call(request.from(), PROMOTE, new Promote(request.name(), id, request.force()));

@@ -2,6 +2,8 @@ package dev.lockstep.cluster.volume;
 
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -38,11 +40,13 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);
 
     public Command<?> command() {
-        return VolumeCalls.DELETE.perform(
-                it -> host.attempt("delete the volume", it.name(), () -> delete(it.name(), it.snapshots())));
+        return VolumeCalls.DELETE.serve((it, caller) -> {
+            host.attempt("delete the volume", it.name(), () -> delete(it.name(), it.snapshots(), Wanted.by(caller)));
+            return Call.NOTHING;
+        });
     }
 
-    private void delete(String name, boolean withSnapshots) throws IOException, InterruptedException {
+    private void delete(String name, boolean withSnapshots, Wanted wanted) throws IOException, InterruptedException {
         ClusterView before = host.store().refresh();
         VolumeRecord volume = before.volume(name);
         requireNoGuest(before, volume);
@@ -52,6 +56,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
         ClusterView _ = host.store().update(view -> {
             requireNoGuest(view, volume);
             requireDeletable(view, volume, withSnapshots);
+            wanted.require();
             CatalogEdit edit = new CatalogEdit();
             addTo(edit, view.catalog(), volume);
             return edit;
