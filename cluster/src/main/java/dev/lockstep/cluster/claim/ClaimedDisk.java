@@ -171,6 +171,8 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
 
     /// Replaces a connection after its last request has ended, unless another thread has replaced it.
     private void reconnect(@Nullable BlockDevice old) throws BlockException {
+        // A check keeps its permit while the service hangs.
+        requireWorking();
         access.acquireUninterruptibly(ALL);
         try {
             for (boolean done = !Objects.equals(old, connection); !done; ) {
@@ -236,6 +238,7 @@ public final class ClaimedDisk implements BlockDevice, Resizable {
     private void execute(Request request) throws BlockException {
         while (true) {
             BlockException error;
+            requireWorking();
             access.acquireUninterruptibly();
             BlockDevice used = connection;
             try {

@@ -118,6 +118,20 @@ class MountsTest {
     }
 
     @Test
+    void the_requests_of_a_failed_device_do_not_wait_for_a_hung_service() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClaimedDisk disk = createOnAlpha(cluster);
+            cluster.site().host("alpha").suspend();
+            Task<Boolean> waiting = startWrite(disk, 3);
+            // The periodic check begins meanwhile.
+            assertFalse(waiting.join(Duration.ofSeconds(6)));
+            disk.fail("it was detached");
+            assertRejected("it was detached", () -> waiting.await(Duration.ofSeconds(1), "it hangs"));
+            assertRejected("it was detached", () -> startWrite(disk, 4).await(Duration.ofSeconds(1), "it hangs"));
+        });
+    }
+
+    @Test
     void overlapping_unflushed_writes_survive_a_crash_of_all_services() throws IOException {
         VolumeSite.run(3, cluster -> {
             ClaimedDisk disk = createOnAlpha(cluster);
