@@ -12,9 +12,11 @@ import java.util.function.Consumer;
 /// While requests arrive one at a time, each runs on the thread that has read it, which saves two wake-ups. Others
 /// get virtual threads, which switch more cheaply.
 final class BlockingRequests {
+    static final int SHARED_BYTES = 8 << 20;
+
     /// The memory that all exports of the process may use beyond their own, one permit for each byte. An export whose
     /// disk hangs can keep all of it, and the others then continue with their own.
-    private static final Semaphore SHARED = new Semaphore(8 << 20);
+    private static final Semaphore SHARED = new Semaphore(SHARED_BYTES);
 
     /// The least that a request takes of the memory, which limits their number.
     private static final int REQUEST_BYTES_MIN = 16 << 10;

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.export.fuse;
+
+import org.jspecify.annotations.NullMarked;
