@@ -36,6 +36,9 @@ import org.jspecify.annotations.Nullable;
 
 final class Mapping {
     private static final int CHUNK_BYTES = 1 << 20;
+    private static final int SECTOR_BYTES = 512;
+    private static final int XFS_MAGIC = 0x58465342;
+    private static final int XFS_IN_PROGRESS_OFFSET = 126;
     private static final int OVERLAY_CLUSTER_BYTES = 64 << 10;
     private static final Duration SNAPSHOT_RECONNECT_DELAY = Duration.ofMinutes(5);
 
@@ -213,6 +216,13 @@ final class Mapping {
             }
         }
         return true;
+    }
+
+    /// Whether the source has the superblock that `mkfs.xfs` writes first, and replaces when it has finished.
+    boolean hasUnfinishedXfs() throws IOException {
+        ByteBuffer superblock = ByteBuffer.allocate(SECTOR_BYTES);
+        Objects.requireNonNull(disk).read(0, superblock);
+        return superblock.getInt(0) == XFS_MAGIC && superblock.get(XFS_IN_PROGRESS_OFFSET) != 0;
     }
 
     /// Grows the device and its file system to the volume's size, and returns whether one is mounted.

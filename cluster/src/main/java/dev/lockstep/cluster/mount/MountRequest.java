@@ -91,14 +91,15 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
         String type = fileSystem.type();
         if (type.isEmpty()) {
             if (!mapping.isEmpty()) {
-                throw new IOException(
-                        "it has data but no file system, and is never formatted in that state; examine it with `lockstep volume map`");
+                throw unusable(mapping, "it has data but no file system");
             }
             if (mkfs == null) {
                 throw new IOException("it is empty; to format a volume, pass --mkfs ext4 or --mkfs xfs");
             }
             type = mkfs.equals(MountCalls.ANY_FILE_SYSTEM) ? "ext4" : mkfs;
             fileSystem.create(type);
+        } else if (type.equals("xfs") && mapping.hasUnfinishedXfs()) {
+            throw unusable(mapping, "it has an unfinished xfs");
         } else if (mkfs != null && !mkfs.equals(type) && !mkfs.equals(MountCalls.ANY_FILE_SYSTEM)) {
             throw new IOException("it already has %s, and is not formatted again; omit --mkfs".formatted(type));
         }
@@ -106,5 +107,17 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
             mapping.recordDirectory(directory);
             fileSystem.mount(directory, type, options);
         }
+    }
+
+    /// Nothing proves that such content is only the remains of `mkfs`, so the operator has to erase it.
+    private static IOException unusable(Mapping mapping, String cause) {
+        String source = mapping.state().source();
+        String text = "%s, and is never formatted in that state; examine it with `lockstep volume map %s`"
+                .formatted(cause, source);
+        return new IOException(
+                MountCalls.isVolume(source)
+                        ? text + ". If an interrupted --mkfs has left it so, destroy all its data with"
+                                + " `blkdiscard -f DEVICE`, and repeat the command"
+                        : text);
     }
 }
