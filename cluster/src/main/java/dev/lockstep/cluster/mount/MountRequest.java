@@ -5,6 +5,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
 import java.util.regex.Pattern;
@@ -52,6 +53,7 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
         // systemd unmounts a network file system before it stops the mount server, and `umount` runs the helper.
         options.add(host.isPackaged() ? "_netdev,helper=lockstep" : "_netdev");
         Path directory = Path.of(request.directory());
+        requireNoAutomount(directory, MountTable.read());
         // The root of a failed file system may be impossible to examine.
         if (MountTable.top(directory).isEmpty()) {
             if (!directory.isAbsolute() || (Files.exists(directory) && !Files.isDirectory(directory))) {
@@ -62,10 +64,25 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
         return Optional.of(new MountRequest(directory, request.mkfs(), options));
     }
 
+    /// Rejects a directory that belongs to an automounter, without touching it. While the automounter waits for this
+    /// mount, the kernel suspends every other process group that looks the directory up, such as the mount server.
+    ///
+    /// @param mounts oldest first
+    static void requireNoAutomount(Path directory, List<MountTable.Entry> mounts) throws IOException {
+        Optional<MountTable.Entry> automount = mounts.reversed().stream()
+                .filter(it -> directory.startsWith(it.path()))
+                .max(Comparator.comparingInt(it -> it.path().length()))
+                .filter(it -> it.type().equals("autofs"));
+        if (automount.isPresent()) {
+            throw new IOException(automount.get().path()
+                    + " is an automount point, where the mount would wait for itself; remove x-systemd.automount"
+                    + " from /etc/fstab and stop the automount unit, or choose another directory");
+        }
+    }
+
     /// Returns whether a mapping is mounted on the directory already, and rejects any other mount there.
     boolean isDone(@Nullable Mapping mapping) throws IOException {
-        Optional<MountTable.Entry> present =
-                MountTable.top(directory).filter(it -> !it.type().equals("autofs"));
+        Optional<MountTable.Entry> present = MountTable.top(directory);
         if (present.isEmpty()) {
             return false;
         }

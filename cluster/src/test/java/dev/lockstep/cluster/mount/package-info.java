@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.mount;
+
+import org.jspecify.annotations.NullMarked;
