@@ -82,13 +82,16 @@ public final class FuseServer implements Endpoint {
         }
         // ENOENT means that a request was interrupted while it was being read.
         if (result < 0 && result != -FuseError.ENOENT) {
-            end(result);
+            // The kernel reports an ended connection to each thread that waits for the loop, again and again.
+            Thread.ofPlatform().name("fuse").daemon().start(() -> end(result));
             return Turn.ENDED;
         }
         spinner.foundWork();
         return blocking.takeOffer() ? Turn.IDLE : Turn.BUSY;
     }
 
+    /// Waits for the last requests, whose disk may hang, and releases the connection.
+    ///
     /// @param result the negated error number of the last read
     private void end(long result) {
         blocking.awaitAll();
