@@ -57,13 +57,15 @@
     <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow</lockstep.jvm.flags>
     <!-- Most JVMs of the build and the tests exit before C2 pays off, so they use C1 only. EndToEndIT and the soak use both. -->
     <lockstep.jit>-XX:TieredStopAtLevel=1</lockstep.jit>
+    <!-- The cheapest memory management for such JVMs. The soak and EndToEndIT run the program with the launcher's own choice. -->
+    <lockstep.heap>-XX:+UseSerialGC -XX:+UseTransparentHugePages -Xlog:pagesize=off</lockstep.heap>
     <!-- The options of the JVM that runs a module's unit tests. -->
-    <lockstep.test.options>${lockstep.jit} -XX:+UseSerialGC</lockstep.test.options>
+    <lockstep.test.options>${lockstep.jit} ${lockstep.heap}</lockstep.test.options>
     <!-- The packages of the JDK that a module's unit tests need to open. -->
     <lockstep.test.opens/>
     <!-- The default test tier. ./verify sets this for the other tiers; see CONTRIBUTING.md. -->
     <excludedGroups>peers,root,slow,soak</excludedGroups>
-    <!-- A test that takes longer fails with a thread dump. -->
+    <!-- A test that takes longer fails with a thread dump. A class's set-up has 20 minutes, because it may build the package. -->
     <lockstep.timeout>10m</lockstep.timeout>
     <!-- The coverage profile puts JaCoCo's agent here. -->
     <argLine/>
@@ -82,6 +84,7 @@
       junit.jupiter.execution.parallel.config.fixed.parallelism = ${lockstep.parallel}
       junit.jupiter.execution.parallel.config.fixed.max-pool-size = ${lockstep.parallel}
       junit.jupiter.execution.timeout.default = ${lockstep.timeout}
+      junit.jupiter.execution.timeout.beforeall.method.default = 20m
       junit.jupiter.execution.timeout.thread.mode.default = SEPARATE_THREAD
       junit.jupiter.execution.timeout.threaddump.enabled = true
     </lockstep.junit>
@@ -303,7 +306,7 @@
           <configuration>
             <argLine>@{argLine} ${lockstep.jvm.flags} ${lockstep.jit} -XX:ReservedCodeCacheSize=240m</argLine>
             <environmentVariables>
-              <LOCKSTEP_JAVA_OPTS>${lockstep.jit}</LOCKSTEP_JAVA_OPTS>
+              <LOCKSTEP_JAVA_OPTS>${lockstep.jit} ${lockstep.heap}</LOCKSTEP_JAVA_OPTS>
               <LOCKSTEP_GUEST_SOCKET>${project.build.directory}/no-libvirt</LOCKSTEP_GUEST_SOCKET>
               <!-- No test cuts the power of etcd's drive, and a sync can wait for seconds behind the writes of other tests. -->
               <ETCD_UNSAFE_NO_FSYNC>true</ETCD_UNSAFE_NO_FSYNC>
@@ -450,7 +453,7 @@
       <id>checks</id>
       <properties>
         <!-- Those tests run long enough to gain from C2, which compiles faster with less inlining. -->
-        <lockstep.test.options>-XX:MaxInlineLevel=4 -XX:FreqInlineSize=100 -XX:InlineSmallCode=1000 -XX:+UseTransparentHugePages -Xlog:pagesize=off -XX:+UseSerialGC</lockstep.test.options>
+        <lockstep.test.options>-XX:MaxInlineLevel=4 -XX:FreqInlineSize=100 -XX:InlineSmallCode=1000 ${lockstep.heap}</lockstep.test.options>
       </properties>
       <build>
         <directory>${project.basedir}/target/checks</directory>

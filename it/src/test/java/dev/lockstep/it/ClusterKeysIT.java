@@ -304,7 +304,7 @@ class ClusterKeysIT {
     }
 
     private Writers writers(String host) {
-        Writers guest = new Writers(export(host), random, history, SIZE);
+        Writers guest = new Writers(export(host), random, history, SIZE).paced();
         awaitWrites(guest);
         return guest;
     }

@@ -92,7 +92,7 @@ final class History {
         operator.log("the faults stop");
         moves.faults().stop();
         if (site.hosts().stream().anyMatch(it -> it.disk() != Condition.WORKING)) {
-            Time.sleep(operator.oneIn(2) ? ABSENCE : DETECTION);
+            Time.sleep(operator.oneIn(4) ? ABSENCE : DETECTION);
         }
         new AdviceFollower(operator, moves).run();
         checkStatusIsTrue();
