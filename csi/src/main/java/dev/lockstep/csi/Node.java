@@ -8,6 +8,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.claim.ClaimCalls;
+import dev.lockstep.cluster.mount.FileSystem;
 import dev.lockstep.cluster.mount.MountCalls;
 import dev.lockstep.cluster.mount.MountCalls.Attachment;
 import dev.lockstep.cluster.mount.MountHost;
@@ -136,7 +137,37 @@ record Node(MountHost host) {
                         mount.getMountFlagsCount() == 0 ? null : String.join(",", mount.getMountFlagsList()),
                         false,
                         true);
-        return new Device(call(MountCalls.ATTACH, request).device());
+        try {
+            return new Device(call(MountCalls.ATTACH, request).device());
+        } catch (IOException e) {
+            if (hasOtherFileSystem(id, mount.getFsType(), present != null)) {
+                throw rejection(
+                        Status.FAILED_PRECONDITION,
+                        "the volume %s has another file system than %s; request that one, or none"
+                                .formatted(id, mount.getFsType()));
+            }
+            throw e;
+        }
+    }
+
+    /// Examines a volume that could not be mounted.
+    ///
+    /// @param wanted empty for any
+    /// @param staysMapped whether it was mapped before
+    private boolean hasOtherFileSystem(String id, String wanted, boolean staysMapped)
+            throws IOException, InterruptedException {
+        if (wanted.isEmpty()) {
+            return false;
+        }
+        Attachment mapped = call(MountCalls.ATTACH, new MountCalls.Attach(id, null, null, null, false, true));
+        try {
+            String type = new FileSystem(mapped.device()).type();
+            return !type.isEmpty() && !type.equals(wanted);
+        } finally {
+            if (!staysMapped) {
+                var _ = call(MountCalls.DETACH, new MountCalls.Detach(id, false, false));
+            }
+        }
     }
 
     private static void requireCompatible(Device device, Path staging, Csi.VolumeCapability capability)

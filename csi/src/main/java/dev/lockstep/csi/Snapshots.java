@@ -15,6 +15,7 @@ import java.io.IOException;
 import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
+import java.util.stream.Stream;
 
 /// The controller's calls on snapshots, which are crash-consistent.
 record Snapshots(MountHost host) {
@@ -105,8 +106,20 @@ record Snapshots(MountHost host) {
             if (!saved.pinnedBy().isEmpty()) {
                 throw rejection(Status.FAILED_PRECONDITION, describeUse(saved));
             }
-            var _ = host.call(SnapshotCalls.DELETE, new SnapshotCalls.Delete(id, false));
+            try {
+                var _ = host.call(SnapshotCalls.DELETE, new SnapshotCalls.Delete(id, false));
+            } catch (IOException e) {
+                if (hasClients(saved.snapshot())) {
+                    throw rejection(Status.FAILED_PRECONDITION, String.valueOf(e.getMessage()));
+                }
+                throw e;
+            }
         }
+    }
+
+    private boolean hasClients(Snapshot snapshot) throws IOException, InterruptedException {
+        return Stream.of(host.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(snapshot.volume(), false)))
+                .anyMatch(it -> it.id().equals(snapshot.id()) && it.readers() != null);
     }
 
     static String describeUse(Inventory.Saved saved) {

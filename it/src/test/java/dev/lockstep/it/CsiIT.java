@@ -306,6 +306,9 @@ class CsiIT {
         alpha.call(PUBLISH, target(id, "/run/pod", BLOCK));
         alpha.run("mkfs.ext2 -q -b 4096 /run/pod");
         alpha.call(UNPUBLISH, at(id, "/run/pod"));
+        assertFails(FAILED_PRECONDITION, STAGE, staging(id, XFS));
+        alpha.call(UNSTAGE, at(id, "/run/" + id));
+        assertFails(FAILED_PRECONDITION, STAGE, staging(id, XFS));
         attach(alpha, id, FILES);
         detach(alpha, id);
         alpha.call(DELETE, id(id));
@@ -380,6 +383,9 @@ class CsiIT {
         alpha.run("lockstep snapshot limit csi-db --count 1");
         take.setSourceVolumeId("csi-db").setName("snap 2");
         assertFails(RESOURCE_EXHAUSTED, "Controller/CreateSnapshot", take);
+        alpha.run("lockstep volume map " + snapshot.getId());
+        assertFails(FAILED_PRECONDITION, "Controller/DeleteSnapshot", snapshot);
+        alpha.run("lockstep volume unmap " + snapshot.getId());
         alpha.call("Controller/DeleteSnapshot", snapshot);
         assertFalse(alpha.run("lockstep snapshot list").contains("csi-db"));
     }

@@ -9,7 +9,9 @@ import java.util.Optional;
 import java.util.Set;
 
 /// The file system on a mapped device.
-record FileSystem(String device) {
+///
+/// @hidden
+public record FileSystem(String device) {
     static final Set<String> CREATABLE = Set.of("ext4", "xfs");
 
     /// The exit status of `blkid` if it recognises nothing.
@@ -54,7 +56,7 @@ record FileSystem(String device) {
     }
 
     /// Returns the type; empty if the device has no known signature.
-    String type() throws IOException, InterruptedException {
+    public String type() throws IOException, InterruptedException {
         Programs.Result result = Programs.finish(Programs.start("blkid", "-p", "-s", "TYPE", "-o", "value", device));
         if (result.status() != 0
                 && (result.status() != NOT_FOUND || !result.output().isEmpty())) {

@@ -262,6 +262,7 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
                 snapshot.guest() == null ? null : snapshot.guest().name(),
                 snapshot.quiesced(),
                 SnapshotIndex.holders(view, snapshot),
-                lostBytes(snapshot) == 0 ? null : lostBytes(snapshot));
+                lostBytes(snapshot) == 0 ? null : lostBytes(snapshot),
+                readers(snapshot).isEmpty() ? null : readers(snapshot));
     }
 }

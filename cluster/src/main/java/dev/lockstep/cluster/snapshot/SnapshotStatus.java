@@ -15,6 +15,7 @@ import org.jspecify.annotations.Nullable;
 /// @param pinnedBy what keeps it from being deleted
 /// @param lostBytes the size of the blocks that were already lost when they were overwritten; null if there
 /// are none
+/// @param readers the hosts on which it has clients; null if there are none
 ///
 /// @hidden
 public record SnapshotStatus(
@@ -31,4 +32,5 @@ public record SnapshotStatus(
         @Nullable String guest,
         boolean quiesced,
         List<String> pinnedBy,
-        @Nullable Long lostBytes) {}
+        @Nullable Long lostBytes,
+        @Nullable List<String> readers) {}
