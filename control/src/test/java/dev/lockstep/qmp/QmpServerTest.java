@@ -29,7 +29,11 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
+/// It runs alone, because a process that another class starts has a copy of each listening socket for a moment, and
+/// because another class may be given a port that has just become free.
+@Isolated
 class QmpServerTest {
     private static final Instant NOW = Instant.ofEpochSecond(1_700_000_000L, 123_456_789);
 
