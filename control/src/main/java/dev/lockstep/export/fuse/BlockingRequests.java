@@ -7,7 +7,7 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
-/// Runs those requests of one export that may block, and limits their memory. Only the loop's leader calls it.
+/// Runs those requests of one export that may block, and limits their memory. Only the loop's leader starts them.
 ///
 /// While requests arrive one at a time, each runs on the thread that has read it, which saves two wake-ups. Others
 /// get virtual threads, which switch more cheaply.
