@@ -21,6 +21,10 @@ final class AesGcm implements TlsAEADCipherImpl {
     private final int mode;
     private @Nullable SecretKey key;
 
+    /// Receives a decrypted record, and grows with the records. To decrypt in place, the JDK would allocate an array as
+    /// large as the caller's for each.
+    private byte[] plaintext = new byte[0];
+
     AesGcm(boolean encrypts) throws GeneralSecurityException {
         cipher = Cipher.getInstance(TRANSFORMATION);
         mode = encrypts ? Cipher.ENCRYPT_MODE : Cipher.DECRYPT_MODE;
@@ -50,7 +54,13 @@ final class AesGcm implements TlsAEADCipherImpl {
             throws IOException {
         try {
             cipher.updateAAD(additionalData);
-            return cipher.doFinal(input, offset, length, output, outputOffset);
+            if (mode == Cipher.ENCRYPT_MODE) {
+                return cipher.doFinal(input, offset, length, output, outputOffset);
+            }
+            plaintext = TlsRecord.withRoom(plaintext, length);
+            int bytes = cipher.doFinal(input, offset, length, plaintext, 0);
+            System.arraycopy(plaintext, 0, output, outputOffset, bytes);
+            return bytes;
         } catch (GeneralSecurityException e) {
             throw new TlsFatalAlert(AlertDescription.bad_record_mac, e);
         }

@@ -35,7 +35,9 @@ final class BouncyEngine extends SSLEngine {
     /// Guards: all following fields. A reader and a writer may call concurrently.
     private final ReentrantLock lock = new ReentrantLock();
 
-    private final byte[] scratch = new byte[TlsRecord.BYTES_MAX];
+    /// Grows with the records, so that an idle connection costs little.
+    private byte[] scratch = new byte[0];
+
     private @Nullable TlsProtocol protocol;
     private @Nullable SSLException failure;
 
@@ -80,6 +82,7 @@ final class BouncyEngine extends SSLEngine {
                 taskWasTaken = false;
                 return result(Status.OK, record, 0);
             }
+            scratch = TlsRecord.withRoom(scratch, record);
             src.get(scratch, 0, record);
             offer(current, scratch, record);
             if (failure != null) {
@@ -140,6 +143,7 @@ final class BouncyEngine extends SSLEngine {
                     if (dst.remaining() < TlsRecord.BYTES_MAX) {
                         return result(Status.BUFFER_OVERFLOW, 0, 0);
                     }
+                    scratch = TlsRecord.withRoom(scratch, (int) Math.min(waiting, TlsRecord.PLAINTEXT_BYTES_MAX));
                     consumed = gather(srcs, offset, length);
                     encrypt(current, consumed);
                 }

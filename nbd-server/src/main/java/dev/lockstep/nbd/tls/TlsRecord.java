@@ -48,4 +48,9 @@ final class TlsRecord {
         }
         return remaining;
     }
+
+    /// Returns the array if it has at least this length, and otherwise a new one that has.
+    static byte[] withRoom(byte[] array, int bytes) {
+        return array.length >= bytes ? array : new byte[Math.max(bytes, Math.min(2 * array.length, BYTES_MAX))];
+    }
 }
