@@ -2,7 +2,8 @@ package dev.lockstep.block;
 
 import dev.lockstep.block.posix.Libc;
 import java.nio.ByteBuffer;
-import java.util.concurrent.ArrayBlockingQueue;
+import java.util.Deque;
+import java.util.concurrent.LinkedBlockingDeque;
 
 /// A pool of direct buffers for copying. Allocating one costs more than a small copy. Thread-safe.
 public final class CopyBuffers {
@@ -14,13 +15,14 @@ public final class CopyBuffers {
     /// Limits idle buffers to 4 MiB. The number in use is not limited.
     private static final int KEPT_MAX = 16;
 
-    private static final ArrayBlockingQueue<ByteBuffer> KEPT = new ArrayBlockingQueue<>(KEPT_MAX);
+    /// A stack, because the buffer that was used last is most likely in the processor's cache.
+    private static final Deque<ByteBuffer> KEPT = new LinkedBlockingDeque<>(KEPT_MAX);
 
     private CopyBuffers() {}
 
     /// Returns a buffer of [#BYTES] bytes, which the caller passes to [#giveBack].
     public static ByteBuffer take() {
-        ByteBuffer kept = KEPT.poll();
+        ByteBuffer kept = KEPT.pollFirst();
         return kept == null ? allocate(BYTES) : kept.clear();
     }
 
@@ -36,6 +38,6 @@ public final class CopyBuffers {
 
     /// Returns a buffer to the pool. The caller must not use it again.
     public static void giveBack(ByteBuffer buffer) {
-        KEPT.offer(buffer);
+        KEPT.offerFirst(buffer);
     }
 }

@@ -32,6 +32,9 @@ final class Epoll implements AutoCloseable {
     private static final Syscall CONTROL = Syscall.ofInt("epoll_ctl");
     private static final Syscall WAIT = Syscall.ofInt("epoll_wait");
 
+    private static final ThreadLocal<MemorySegment> EVENT =
+            ThreadLocal.withInitial(() -> Arena.ofAuto().allocate(2 * Long.BYTES, Long.BYTES));
+
     private final Descriptor epoll;
 
     Epoll() throws IOException {
@@ -42,21 +45,19 @@ final class Epoll implements AutoCloseable {
     ///
     /// @param key what [#await] returns for the descriptor; not [#NONE]
     long control(int operation, int descriptor, int events, int key) {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment event = arena.allocateFrom(JAVA_INT, events, 0, key, 0);
-            return epoll.use(() -> CONTROL.call(epoll.number(), operation, descriptor, event.address(), 0, 0));
-        }
+        MemorySegment event = EVENT.get();
+        event.setAtIndex(JAVA_INT, 0, events);
+        event.setAtIndex(JAVA_INT, KEY_INDEX, key);
+        return epoll.use(() -> CONTROL.call(epoll.number(), operation, descriptor, event.address(), 0, 0));
     }
 
     /// Waits for one event, and returns its key or [#NONE].
     ///
     /// @param millis the time limit, or -1
     int await(int millis) {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment event = arena.allocate(2 * Long.BYTES, Long.BYTES);
-            long ready = epoll.use(() -> WAIT.call(epoll.number(), event.address(), 1, millis, 0, 0));
-            return ready == 1 ? event.getAtIndex(JAVA_INT, KEY_INDEX) : NONE;
-        }
+        MemorySegment event = EVENT.get();
+        long ready = epoll.use(() -> WAIT.call(epoll.number(), event.address(), 1, millis, 0, 0));
+        return ready == 1 ? event.getAtIndex(JAVA_INT, KEY_INDEX) : NONE;
     }
 
     @Override

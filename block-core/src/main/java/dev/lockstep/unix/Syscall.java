@@ -15,6 +15,9 @@ public final class Syscall {
     private static final int EINTR = 4;
     private static final int ERROR_TEXT_BYTES_MAX = 1024;
 
+    private static final ThreadLocal<MemorySegment> ERRNO =
+            ThreadLocal.withInitial(() -> Arena.ofAuto().allocate(Libc.ERRNO_BYTES, Libc.ERRNO_BYTES));
+
     private final Libc.Function function;
     private final boolean returnsLong;
 
@@ -42,17 +45,15 @@ public final class Syscall {
     ///
     /// @return the result, or the negated error number
     public long call(long a, long b, long c, long d, long e, long f) {
-        try (Arena arena = Arena.ofConfined()) {
-            MemorySegment errno = arena.allocate(Libc.ERRNO_BYTES, Libc.ERRNO_BYTES);
-            while (true) {
-                long raw = function.call(errno, a, b, c, d, e, f);
-                long result = returnsLong ? raw : (int) raw;
-                if (result != -1) {
-                    return result;
-                }
-                if (errno.get(JAVA_INT, 0) != EINTR) {
-                    return -errno.get(JAVA_INT, 0);
-                }
+        MemorySegment errno = ERRNO.get();
+        while (true) {
+            long raw = function.call(errno, a, b, c, d, e, f);
+            long result = returnsLong ? raw : (int) raw;
+            if (result != -1) {
+                return result;
+            }
+            if (errno.get(JAVA_INT, 0) != EINTR) {
+                return -errno.get(JAVA_INT, 0);
             }
         }
     }

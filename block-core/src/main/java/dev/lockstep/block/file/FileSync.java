@@ -3,7 +3,6 @@ package dev.lockstep.block.file;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import java.util.concurrent.atomic.AtomicLongArray;
 import org.jspecify.annotations.Nullable;
 
 /// Syncs a file, and keeps the data that a failed sync has lost from being read. Thread-safe.
@@ -54,7 +53,7 @@ final class FileSync {
     /// Makes all earlier writes durable. It blocks, and only one thread at a time calls it.
     @Nullable
     Void sync() throws BlockException {
-        AtomicLongArray covered = unsynced == null ? null : unsynced.beginSync();
+        UnsyncedRanges.UnitSet covered = unsynced == null ? null : unsynced.beginSync();
         int result;
         do {
             result = Posix.fdatasync(file.fd());

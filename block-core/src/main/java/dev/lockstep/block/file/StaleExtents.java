@@ -11,7 +11,7 @@ final class StaleExtents {
     private static final long EXT4_MAGIC = 0xef53;
     private static final long FS_IOC_FIEMAP = 0xc020660bL;
     private static final int FIEMAP_EXTENT_DELALLOC = 4;
-    private static final int EXTENTS_PER_CALL = 512;
+    private static final int EXTENTS_PER_CALL = 64;
 
     // The sizes of `struct fiemap` and `struct fiemap_extent`, and the offsets of their fields, in 32-bit words.
     private static final int HEADER = 8;

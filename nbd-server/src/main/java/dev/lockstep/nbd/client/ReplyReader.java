@@ -20,6 +20,10 @@ final class ReplyReader {
     /// How long the reader thread leaves the replies to the waiters before it checks again.
     private static final Duration ASIDE = Duration.ofMillis(20);
 
+    /// That time while waiters send one request at a time. With many connections, the checks would otherwise wake more
+    /// threads than the requests do.
+    private static final Duration ASIDE_LONG = Duration.ofMillis(200);
+
     /// Lets a waiter read without a time limit.
     static final long FOREVER = Long.MAX_VALUE;
 
@@ -61,13 +65,14 @@ final class ReplyReader {
 
     private void read() {
         while (!connection.isLost()) {
+            boolean isSteady = waiterHasRead && inFlight.count() <= 1;
             boolean isNeeded = !waiterHasRead || inFlight.any(ClientRequest::isAwaited);
             waiterHasRead = false;
             if (isNeeded && taken.compareAndSet(false, true)) {
                 wanted = false;
                 readUntil(null, FOREVER);
             }
-            LockSupport.parkNanos(this, ASIDE.toNanos());
+            LockSupport.parkNanos(this, (isSteady ? ASIDE_LONG : ASIDE).toNanos());
         }
     }
 
