@@ -7,6 +7,7 @@ import com.fasterxml.jackson.core.StreamReadFeature;
 import com.fasterxml.jackson.core.StreamWriteConstraints;
 import com.fasterxml.jackson.core.json.JsonReadFeature;
 import com.fasterxml.jackson.core.json.JsonWriteFeature;
+import com.fasterxml.jackson.core.util.JsonRecyclerPools;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.json.JsonMapper;
@@ -23,9 +24,13 @@ public final class Json {
     /// The deepest nesting that is parsed. Replies nest one level for each image of a backing chain.
     static final int NESTING_MAX = 1024 + 64;
 
+    private static final int BUFFER_SETS_MAX = 8;
+
     /// Initialized lazily: a mapper takes 30 ms to create, and building a tree does not need one.
     private static final class Mapper {
         static final JsonMapper MAPPER = JsonMapper.builder(new JsonFactoryBuilder()
+                        // By default, each virtual thread would allocate and keep its own buffers.
+                        .recyclerPool(JsonRecyclerPools.newBoundedPool(BUFFER_SETS_MAX))
                         .streamReadConstraints(StreamReadConstraints.builder()
                                 .maxNestingDepth(NESTING_MAX)
                                 .build())

@@ -1,10 +1,10 @@
 package dev.lockstep.qmp;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ReadableByteChannel;
+import java.util.Arrays;
 import org.jspecify.annotations.Nullable;
 
 /// Splits an unframed byte stream into JSON documents.
@@ -38,10 +38,13 @@ final class JsonStream {
     /// The size of one read: enough for many commands, and only one page per client.
     private static final int READ_BYTES = 4096;
 
+    private static final int FIRST_BYTES = 128;
+
     private final ReadableByteChannel channel;
     private final int documentBytesMax;
     private final ByteBuffer input = ByteBuffer.allocate(READ_BYTES).flip();
-    private ByteArrayOutputStream document = new ByteArrayOutputStream();
+    private byte[] document = new byte[FIRST_BYTES];
+    private int length;
     private State state = State.BETWEEN;
     private int depth;
     private int quote;
@@ -65,7 +68,7 @@ final class JsonStream {
             if (item != null) {
                 return item;
             }
-            if (document.size() > documentBytesMax) {
+            if (length > documentBytesMax) {
                 return new Item.TooLong(documentBytesMax);
             }
         }
@@ -100,7 +103,7 @@ final class JsonStream {
             return null;
         }
         if (isBare(symbol)) {
-            document.write(symbol);
+            append(symbol);
             state = State.BARE;
             return null;
         }
@@ -109,7 +112,7 @@ final class JsonStream {
 
     private @Nullable Item bare(int symbol) {
         if (isBare(symbol)) {
-            document.write(symbol);
+            append(symbol);
             return null;
         }
         input.position(input.position() - 1);
@@ -134,7 +137,7 @@ final class JsonStream {
         if (depth > Json.NESTING_MAX) {
             return malformed("the document is nested deeper than " + Json.NESTING_MAX, symbol);
         }
-        document.write(symbol);
+        append(symbol);
         state = symbol == '"' || symbol == '\'' ? State.STRING : State.STRUCTURE;
         return depth == 0 && state == State.STRUCTURE ? finish() : null;
     }
@@ -147,7 +150,7 @@ final class JsonStream {
         if (symbol < ' ' || isNeverUtf8(symbol)) {
             return stray(symbol);
         }
-        document.write(symbol);
+        append(symbol);
         if (escaped) {
             return null;
         }
@@ -169,13 +172,20 @@ final class JsonStream {
         }
     }
 
+    private void append(int symbol) {
+        if (length == document.length) {
+            document = Arrays.copyOf(document, 2 * length);
+        }
+        document[length++] = (byte) symbol;
+    }
+
     private Item finish() {
-        byte[] bytes = document.toByteArray();
-        reset(State.BETWEEN);
         try {
-            return new Item.Document(Json.parse(bytes, bytes.length));
+            return new Item.Document(Json.parse(document, length));
         } catch (IOException e) {
             return new Item.Malformed(String.valueOf(e.getMessage()));
+        } finally {
+            reset(State.BETWEEN);
         }
     }
 
@@ -191,11 +201,10 @@ final class JsonStream {
 
     private void reset(State next) {
         // Drop a buffer that a long document has enlarged.
-        if (document.size() > READ_BYTES) {
-            document = new ByteArrayOutputStream();
-        } else {
-            document.reset();
+        if (length > READ_BYTES) {
+            document = new byte[FIRST_BYTES];
         }
+        length = 0;
         depth = 0;
         state = next;
     }
