@@ -23,9 +23,11 @@ import java.io.IOException;
 import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
@@ -113,6 +115,9 @@ public final class Actor implements MachineRunner, AutoCloseable {
 
     /// The executor receives a state at least once in so many heartbeat intervals.
     private static final int ROUTINE_HEARTBEATS_MAX = 10;
+
+    private static final Set<State> ROUTINE_STATES =
+            EnumSet.of(State.WAITING, State.SYNCING, State.RUNNING, State.DEGRADED);
 
     /// How long [#close] waits for a store in progress.
     private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(5);
@@ -400,7 +405,7 @@ public final class Actor implements MachineRunner, AutoCloseable {
                         || event instanceof Event.MembershipRead)
                 && step.actions().isEmpty()
                 && next.hasMembers()
-                && (next.state() == State.RUNNING || next.state() == State.DEGRADED)
+                && ROUTINE_STATES.contains(next.state())
                 && next.state() == node.state()
                 && next.isIdle()
                 && node.isIdle()

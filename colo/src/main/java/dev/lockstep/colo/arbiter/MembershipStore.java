@@ -22,6 +22,11 @@ public final class MembershipStore extends MembershipKeys {
 
     @Override
     protected JsonNode read(ObjectNode range) throws IOException, InterruptedException {
+        if (shared.isShared()) {
+            // In a failover the watch lags behind, and every volume reads its record.
+            client.ping();
+            return shared.transactions.read(range);
+        }
         Etcd.Observed observed = shared.etcd.read(range);
         ArbiterClient.requireNoAlarm(ArbiterClient.alarm(observed));
         return observed.response();

@@ -60,10 +60,10 @@ final class JournalUpkeep {
             running.release();
             return;
         }
-        List<Peer> others = members.get();
+
         Thread.ofVirtual().name("colo-journal-upkeep").start(() -> {
             try {
-                run(device, others);
+                run(device, members);
             } catch (IOException | InterruptedException e) {
                 LOG.debug("{}: cannot inspect the snapshots: {}", device.description(), e.getMessage());
             } finally {
@@ -73,7 +73,7 @@ final class JournalUpkeep {
         });
     }
 
-    private void run(SnapshotDevice device, List<Peer> others) throws IOException, InterruptedException {
+    private void run(SnapshotDevice device, Supplier<List<Peer>> members) throws IOException, InterruptedException {
         device.inspect();
         Set<String> intact = device.list().stream()
                 .filter(Snapshot::isIntact)
@@ -88,7 +88,7 @@ final class JournalUpkeep {
         if (lost.isEmpty() || (lost.equals(before) && ++rounds % REPAIR_ROUNDS != 0)) {
             return;
         }
-        for (Peer member : others) {
+        for (Peer member : members.get()) {
             try {
                 if (HistoryTransfer.repair(device, member)) {
                     LOG.info("{}: lost blocks of its snapshots were copied from another member", device.description());

@@ -82,10 +82,7 @@ final class PeerSessions {
 
     /// Connects to the disk of a session's secondary, and replicates all further writes to it.
     AttachedPeer attach(Nonce session, String member) throws BlockException {
-        SessionBurst.SHARED.attaching(System.nanoTime());
-        RemoteDevice device = HostLink.inTurn(
-                addresses.require(member),
-                () -> RemoteDevice.open(options(member, session.toString()), cause -> lost(session, cause)));
+        RemoteDevice device = connect(session, member);
         lock.lock();
         try {
             if (wanted.containsKey(session) && device.failure() == null && device.size() >= pair.size()) {
@@ -105,6 +102,17 @@ final class PeerSessions {
                         ? "the session ended before the secondary's disk was attached"
                         : "%s has %d bytes, and this disk has %d"
                                 .formatted(device.description(), device.size(), pair.size()));
+    }
+
+    private RemoteDevice connect(Nonce session, String member) throws BlockException {
+        SessionBurst.SHARED.attaching(System.nanoTime());
+        try {
+            return HostLink.inTurn(
+                    addresses.require(member),
+                    () -> RemoteDevice.open(options(member, session.toString()), cause -> lost(session, cause)));
+        } finally {
+            SessionBurst.SHARED.attached(System.nanoTime());
+        }
     }
 
     private RemoteOptions options(String member, String export) throws BlockException {
@@ -203,7 +211,7 @@ final class PeerSessions {
     private Event outcome(AttachedPeer peer, ResyncTask resync) {
         Runnable closeChecksums = () -> {};
         try {
-            if (pair.outOfSync().tracking().needsChecksums()) {
+            if (pair.outOfSync().tracking().needsChecksums() && resync.prepare()) {
                 closeChecksums = openChecksums(peer);
             }
             resync.run();

@@ -93,16 +93,24 @@ final class ResyncTask {
         copy = new DeviceCopy(source, new Zeroes(), pair.size(), OPTIONS);
     }
 
+    /// Determines what to copy, unless that has been done, and returns whether there is anything.
+    boolean prepare() throws BlockException {
+        if (totalBytes < 0) {
+            // Writes that begin after the peer was attached reach both disks.
+            pair.awaitWritesInFlight();
+            uncopied = pair.outOfSync().tracking().beginResync(peerRegions);
+            replica.hasRecentWrites = true;
+            totalBytes = OutOfSyncTracker.bytes(uncopied, pair.size());
+        }
+        return totalBytes > 0;
+    }
+
     /// Runs the resync. On return the peer is in sync.
     ///
     /// @throws BlockException if the local disk or the peer failed, or the resync was cancelled; the peer
     ///     is then inconsistent
     void run() throws BlockException {
-        // Writes that begin after the peer was attached reach both disks.
-        pair.awaitWritesInFlight();
-        uncopied = pair.outOfSync().tracking().beginResync(peerRegions);
-        replica.hasRecentWrites = true;
-        totalBytes = OutOfSyncTracker.bytes(uncopied, pair.size());
+        boolean _ = prepare();
         if (replica.lackedSpace) {
             FullDisks.releaseHoles(pair, io, uncopied);
         }

@@ -2,6 +2,7 @@ package dev.lockstep.colo.primary;
 
 import java.util.OptionalLong;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 
 /// Detects that many volumes of a host are attaching their secondaries, as after the loss of another host.
@@ -12,7 +13,7 @@ final class SessionBurst {
     /// The bursts of all volumes in this process.
     static final SessionBurst SHARED = new SessionBurst();
 
-    /// A burst has at least this many attachments, each within [#GAP_NANOS] of the previous one.
+    /// A burst has at least this many attachments, each during another or within [#GAP_NANOS] of the previous one.
     static final int ATTACHMENTS_MIN = 5;
 
     static final long GAP_NANOS = TimeUnit.MILLISECONDS.toNanos(300);
@@ -23,18 +24,30 @@ final class SessionBurst {
     /// The latest attachments. A race between two of them only makes the count smaller.
     private volatile Run run = new Run(0, 0);
 
-    /// When the latest attachment of a burst began.
+    /// When the latest attachment of a burst began or ended.
     private volatile OptionalLong burstNanos = OptionalLong.empty();
+
+    /// The attachments that have begun and not ended. They queue for their handshakes.
+    private final AtomicInteger pending = new AtomicInteger();
 
     private record Run(int attachments, long lastNanos) {}
 
     /// Records that a primary begins to attach a secondary.
     void attaching(long nanos) {
         Run before = run;
-        run = new Run(nanos - before.lastNanos < GAP_NANOS ? before.attachments + 1 : 1, nanos);
+        boolean continues = pending.getAndIncrement() > 0 || nanos - before.lastNanos < GAP_NANOS;
+        run = new Run(continues ? before.attachments + 1 : 1, nanos);
         if (run.attachments >= ATTACHMENTS_MIN) {
             burstNanos = OptionalLong.of(nanos);
         }
+    }
+
+    /// Records the end of an attachment, successful or not.
+    void attached(long nanos) {
+        if (remainingNanos(nanos) > 0) {
+            burstNanos = OptionalLong.of(nanos);
+        }
+        pending.decrementAndGet();
     }
 
     /// Whether there has been a burst in the last seconds, so that background work should not open connections.
@@ -46,7 +59,10 @@ final class SessionBurst {
     /// Returns for how long the present burst lasts at least; 0 if there is none.
     long remainingNanos(long nanos) {
         Run now = run;
-        return now.attachments < ATTACHMENTS_MIN ? 0 : Math.max(0, now.lastNanos + GAP_NANOS - nanos);
+        if (now.attachments < ATTACHMENTS_MIN) {
+            return 0;
+        }
+        return pending.get() > 0 ? GAP_NANOS : Math.max(0, now.lastNanos + GAP_NANOS - nanos);
     }
 
     /// Waits until there is no burst, for a limited time.

@@ -184,8 +184,8 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         List<Export> gone = closeTarget();
         Gate edge = stack.closeTarget("this session is over");
         actor.begin(ticket, () -> {
-            for (Export export : gone) {
-                host.server().get().closeConnections(export);
+            if (!gone.isEmpty()) {
+                host.server().get().closeConnectionsIf(gone::contains);
             }
             try {
                 stack.fence(edge);

@@ -262,8 +262,11 @@ public final class NbdServer implements AutoCloseable {
 
     private List<Connection> disconnectClientsOf(Predicate<Export> unwanted) throws InterruptedException {
         // A handshake that is just opening such an export has recorded it when its loop runs the next task.
-        for (EventLoop loop :
-                connections.stream().map(Connection::loop).distinct().toList()) {
+        for (EventLoop loop : connections.stream()
+                .filter(it -> it.export() == null)
+                .map(Connection::loop)
+                .distinct()
+                .toList()) {
             loop.submit(() -> {}).await();
         }
         List<Connection> closed = new ArrayList<>();

@@ -233,6 +233,7 @@ final class Election {
     private static void claimIfDue(MemberTransition t) {
         if (t.node.isIdle()
                 && !t.peer.connected
+                && t.silentNanos() > t.settings.heartbeatTimeoutNanos()
                 && t.peer.handover.isEmpty()
                 && obstacle(t.node, t.nanos).isEmpty()
                 && !hearsOfPrimary(t.node, t.nanos)) {
