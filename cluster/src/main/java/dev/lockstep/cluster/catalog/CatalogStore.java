@@ -17,7 +17,9 @@ import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -152,7 +154,8 @@ public final class CatalogStore implements AutoCloseable {
 
         private void publish(Catalog nextStored, @Nullable Note nextOutage) {
             Map<String, Presence> leases = Sorted.copyOf(online);
-            Map<String, Membership> records = Sorted.copyOf(memberships);
+            // The copy keeps the order. It is hashed, because most listeners look up every volume.
+            Map<String, Membership> records = Collections.unmodifiableMap(new LinkedHashMap<>(memberships));
             Map<String, ScrubRecord> results = Sorted.copyOf(scrubs);
             changeView(() -> {
                 stored = nextStored;

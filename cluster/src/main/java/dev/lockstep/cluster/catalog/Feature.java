@@ -36,6 +36,8 @@ public enum Feature {
     GUEST_DELETION("this command", 3),
     REBALANCING("rebalancing", 2),
     MOUNTS("mounting a volume", 3),
+    /// Earlier releases report a replica that waits for its start as empty.
+    QUEUED_STARTS("starting replicas in turns", 3),
     BACKUP_CHECKS("verifying, forcing or taking over backups", 3),
     ;
 

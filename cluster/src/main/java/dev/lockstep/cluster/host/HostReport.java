@@ -127,6 +127,7 @@ public record HostReport(
     /// @param integrity that of its replica, as it was last seen running; null if that is unknown
     /// @param image the path of an image with data whose replica has no usable state; null if there is none
     /// @param writer whether its clients were the last to write; null from release 8b517ea5 and earlier ones
+    /// @param starting whether the start of the service has yet to bring its replica up; null from those releases
     public record VolumeReport(
             int clients,
             @Nullable String failure,
@@ -135,10 +136,11 @@ public record HostReport(
             @Nullable Long rejectedSizeBytes,
             VolumeStatus.@Nullable Integrity integrity,
             @Nullable String image,
-            @Nullable Boolean writer) {
+            @Nullable Boolean writer,
+            @Nullable Boolean starting) {
         public VolumeReport(
                 int clients, @Nullable String failure, @Nullable String obstacle, @Nullable NodeReport node) {
-            this(clients, failure, obstacle, node, 0L, null, null, null);
+            this(clients, failure, obstacle, node, 0L, null, null, null, null);
         }
 
         private boolean rejects(long sizeBytes) {

@@ -99,8 +99,9 @@ public final class ClusterService implements AutoCloseable {
         workers = new VolumeWorkers(
                 host,
                 sampler,
-                name -> new VolumeWorker(
-                        name, host, clones, scrubber, planning::lost, () -> guests.superviseVolume(name)));
+                environment.processors(),
+                (name, starts) -> new VolumeWorker(
+                        name, host, starts, clones, scrubber, planning::lost, () -> guests.superviseVolume(name)));
         creation = new VolumeCreation(host);
         stopGate = new StopGate(host);
         shutdown = new ClusterShutdown(host, workers);

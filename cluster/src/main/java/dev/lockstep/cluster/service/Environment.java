@@ -17,9 +17,16 @@ import java.io.IOException;
 ///
 /// @param etcd the service closes it
 /// @param nodes the service closes them
+/// @param processors the number of processors that the service may use
 /// @hidden
 public record Environment(
-        Pool pool, EtcdClient etcd, Nodes nodes, Network network, Libvirt libvirt, MountServerLink mounts) {
+        Pool pool,
+        EtcdClient etcd,
+        Nodes nodes,
+        Network network,
+        Libvirt libvirt,
+        MountServerLink mounts,
+        int processors) {
     /// Returns the environment of a real host, whose nodes listen already.
     public static Environment open(HostConfig config, Libvirt libvirt) throws IOException {
         EtcdClient etcd = CatalogStore.connect(config.etcd());
@@ -38,7 +45,8 @@ public record Environment(
                     nodes,
                     Network.of(config.tls()),
                     libvirt,
-                    MountServerLink.of(config.export(), Network.of(PairTls.NONE)));
+                    MountServerLink.of(config.export(), Network.of(PairTls.NONE)),
+                    Runtime.getRuntime().availableProcessors());
         } catch (IOException | RuntimeException e) {
             etcd.close();
             throw e;

@@ -18,6 +18,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 
 /// Passes the catalog's snapshots and tombstones to this host's replicas, and returns to the catalog the
 /// snapshots that it has lost.
@@ -37,6 +38,9 @@ final class LocalSnapshots implements AutoCloseable {
     /// What each replica has last received, by the volume's ID. Used only by the loop.
     private Map<String, Orders> given = Map.of();
 
+    /// The view from which `given` was derived. Used only by the loop.
+    private @Nullable ClusterView seen;
+
     LocalSnapshots(SnapshotHost host) {
         this.host = host;
     }
@@ -48,18 +52,23 @@ final class LocalSnapshots implements AutoCloseable {
 
     private Duration run() throws IOException, InterruptedException {
         ClusterView view = host.store().view();
+        boolean isSame = seen != null && seen.catalog().equals(view.catalog()) && seen.isCurrent() == view.isCurrent();
         Map<String, Orders> next = new HashMap<>();
         for (VolumeRecord volume : view.catalog().volumes().values()) {
             Optional<MemberNode> replica = node(host, volume);
             if (replica.isPresent()) {
-                Orders orders = orders(view, volume, replica.get());
-                if (!orders.equals(given.get(volume.id()))) {
+                Orders last = given.get(volume.id());
+                Orders orders = isSame && last != null && last.replica().equals(replica.get())
+                        ? last
+                        : orders(view, volume, replica.get());
+                if (!orders.equals(last)) {
                     replica.get().snapshots().retain(orders.wanted(), orders.deleted());
                 }
                 next.put(volume.id(), orders);
             }
         }
         given = next;
+        seen = view;
         if (view.isCurrent() && !adoption(view).changes().isEmpty()) {
             ClusterView _ = host.store().update(this::adoption);
         }

@@ -34,6 +34,7 @@ public final class Diagnosis {
         POOL("cannot use its pool", Action.REPAIR_POOL),
         FAILED("has a replica that has failed", Action.REPAIR_REPLICA),
         NOT_RUNNING("has no data, or is still starting", Action.WAIT),
+        QUEUED("is starting its replicas, and has not reached this one yet", Action.WAIT),
         NO_STATE("has an image, but has lost its state files", Action.REPAIR_REPLICA),
         OLD_RELEASE("runs an older release, and has to be upgraded to be chosen", Action.UPGRADE_HOST),
         NOT_MEMBER("is not a member", Action.WAIT),
@@ -129,6 +130,7 @@ public final class Diagnosis {
             return report(host)
                             .filter(it -> it.failure() == null
                                     && it.node() == null
+                                    && !isQueued(host)
                                     && statelessImage(host).isEmpty())
                             .isPresent()
                     ? Data.EMPTY
@@ -160,7 +162,17 @@ public final class Diagnosis {
 
     /// Whether a host's copy cannot be chosen only because its replica has not started.
     public boolean mayBeStarting(String host) {
-        return copies.stream().anyMatch(it -> it.host().equals(host)) && obstacle(host) == Obstacle.NOT_RUNNING;
+        return copies.stream().anyMatch(it -> it.host().equals(host))
+                && (obstacle(host) == Obstacle.NOT_RUNNING || isQueued(host));
+    }
+
+    private boolean isQueued(String host) {
+        return obstacle(host) == Obstacle.QUEUED;
+    }
+
+    /// Returns a copy that may be the best one, and whose host will start it without an operator.
+    private Optional<Copy> queuedCopy() {
+        return copies.stream().filter(it -> isQueued(it.host())).findFirst();
     }
 
     private @Nullable Obstacle obstacle(String host) {
@@ -179,7 +191,12 @@ public final class Diagnosis {
             if (failure.isPresent()) {
                 return Obstacle.FAILED;
             }
-            return statelessImage(host).isPresent() ? Obstacle.NO_STATE : Obstacle.NOT_RUNNING;
+            if (statelessImage(host).isPresent()) {
+                return Obstacle.NO_STATE;
+            }
+            return report(host).map(HostReport.VolumeReport::starting).orElse(false)
+                    ? Obstacle.QUEUED
+                    : Obstacle.NOT_RUNNING;
         }
         if (facts(host).isEmpty()) {
             return Obstacle.OLD_RELEASE;
@@ -229,7 +246,11 @@ public final class Diagnosis {
 
     /// Returns why a copy may not overwrite the others, even with force.
     public Optional<String> objectionTo(Copy source) {
-        return new DeletionRule(view, volume, reports).objectionToRecovery(source, copies);
+        return new DeletionRule(view, volume, reports)
+                .objectionToRecovery(source, copies)
+                .or(() -> queuedCopy()
+                        .filter(_ -> source.loss() != null)
+                        .map(it -> it.obstacle() + "; wait for that copy, which may have later writes"));
     }
 
     private boolean hasCompleteRival(Copy copy) {
@@ -340,6 +361,9 @@ public final class Diagnosis {
     }
 
     private Note remedy() {
+        if (queuedCopy().isPresent()) {
+            return Advice.WAIT.note("Wait until its replicas have started");
+        }
         // Without a record, any copy may be the one that is needed.
         List<String> missing = copies.stream()
                 .filter(copy -> copy.obstacle() != null && !view.isRemoved(copy.host()))

@@ -17,6 +17,7 @@ import dev.lockstep.cluster.plan.Step;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.link.VolumeIdentity;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -52,6 +53,7 @@ public final class VolumeWorker {
     private final LocalHost host;
     private final Supplier<Set<String>> lost;
     private final Runnable beforeRoute;
+    private final StartQueue starts;
     private final LocalReplica replica;
     private final ReplicaDeletion deletion;
     private final MemberChanges changes;
@@ -73,6 +75,7 @@ public final class VolumeWorker {
     public VolumeWorker(
             String name,
             LocalHost host,
+            StartQueue starts,
             LocalClones clones,
             Scrubber scrubber,
             Supplier<Set<String>> lost,
@@ -81,6 +84,7 @@ public final class VolumeWorker {
         this.name = name;
         this.host = host;
         this.lost = lost;
+        this.starts = starts;
         replica = new LocalReplica(name, host, clones);
         deletion = new ReplicaDeletion(host, replica);
         changes = new MemberChanges(host, scrubber);
@@ -121,6 +125,16 @@ public final class VolumeWorker {
         }
     }
 
+    /// Whether the replica has neither failed nor become up to date. It does not block.
+    boolean isStarting() {
+        return replica.failure() == null
+                && host.nodes()
+                        .replica(name)
+                        .flatMap(MemberNode::copyStatus)
+                        .filter(it -> it.disk() == DiskState.UP_TO_DATE)
+                        .isEmpty();
+    }
+
     /// Whether the last run has found nothing to serve or to delete.
     boolean isIdle() {
         return idle;
@@ -148,7 +162,8 @@ public final class VolumeWorker {
                         failure instanceof SizeRejectedException rejected ? rejected.sizeBytes() : 0L,
                         replica.integrity().report().orElse(null),
                         replica.statelessImage(),
-                        host.nodes().isWriter(name)));
+                        host.nodes().isWriter(name),
+                        starts.contains(volume)));
     }
 
     /// Whether this host serves the volume with an ID, with at least this size.
@@ -199,6 +214,9 @@ public final class VolumeWorker {
             }
         }
         served = volume;
+        if (starts.isWaiting(volume)) {
+            return Loop.UNTIL_WOKEN;
+        }
         long ownVersion = host.nodes()
                 .replica(name)
                 .flatMap(MemberNode::membership)

@@ -25,7 +25,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.function.Function;
+import java.util.function.BiFunction;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -41,14 +41,20 @@ public final class VolumeWorkers implements AutoCloseable {
 
     private final LocalHost host;
     private final IoSampler sampler;
-    private final Function<String, VolumeWorker> factory;
+    private final BiFunction<String, StartQueue, VolumeWorker> factory;
+    private final StartQueue starts;
     private final Loop loop = new Loop("volumes", this::dispatch);
     private final Map<String, VolumeWorker> workers = new ConcurrentHashMap<>();
 
     /// The view of the last dispatch; null if the host was not a member. Used only by the loop.
     private @Nullable ClusterView dispatched;
 
-    public VolumeWorkers(LocalHost host, IoSampler sampler, Function<String, VolumeWorker> factory) {
+    /// Whether the replicas have been queued. Used only by the loop.
+    private boolean hasQueued;
+
+    public VolumeWorkers(
+            LocalHost host, IoSampler sampler, int processors, BiFunction<String, StartQueue, VolumeWorker> factory) {
+        this.starts = new StartQueue(processors, this::isStarting, this::wake);
         this.sampler = sampler;
         this.host = host;
         this.factory = factory;
@@ -74,6 +80,10 @@ public final class VolumeWorkers implements AutoCloseable {
             workers.values().forEach(VolumeWorker::wake);
             return INTERVAL;
         }
+        if (!hasQueued) {
+            hasQueued = true;
+            starts.start(view, host.name());
+        }
         Catalog catalog = view.catalog();
         host.nodes().limitRebuilds(RebuildSettings.of(catalog).bytesPerSecond());
         host.nodes().limitBackfill(ScrubSettings.of(catalog).bytesPerSecond());
@@ -84,7 +94,7 @@ public final class VolumeWorkers implements AutoCloseable {
         for (String name : Stream.concat(catalog.volumes().keySet().stream(), deleted.stream())
                 .toList()) {
             if (!workers.containsKey(name)) {
-                VolumeWorker worker = factory.apply(name);
+                VolumeWorker worker = factory.apply(name, starts);
                 workers.put(name, worker);
                 worker.loop().start();
             }
@@ -93,12 +103,13 @@ public final class VolumeWorkers implements AutoCloseable {
                 || before.isCurrent() != view.isCurrent()
                 || !before.catalog().hosts().equals(catalog.hosts());
         boolean relinked = before != null && !brokenLinks(before).equals(brokenLinks(view));
+        boolean changed = !view.equals(before);
         workers.forEach((name, worker) -> {
             worker.sample(view);
             if (all
                     || before == null
                     || deleted.contains(name)
-                    || differs(before, view, name)
+                    || (changed && differs(before, view, name))
                     || (relinked && isPrimary(view, name))) {
                 worker.wake();
             } else if (worker.isIdle() && !catalog.volumes().containsKey(name)) {
@@ -134,6 +145,12 @@ public final class VolumeWorkers implements AutoCloseable {
         return view.catalog().get(VolumeSettings.key(volume));
     }
 
+    private boolean isStarting(String name) {
+        VolumeWorker worker = workers.get(name);
+        VolumeRecord volume = host.view().catalog().volumes().get(name);
+        return volume != null && volume.hosts().contains(host.name()) && (worker == null || worker.isStarting());
+    }
+
     /// Makes the worker of a volume look at its replica now.
     void wake(String name) {
         Optional.ofNullable(workers.get(name)).ifPresent(VolumeWorker::wake);
@@ -165,10 +182,11 @@ public final class VolumeWorkers implements AutoCloseable {
         (volume == null ? workers.values().stream() : Stream.ofNullable(workers.get(volume)))
                 .forEach(worker -> volumes.putAll(worker.report()));
         Pool.Space space = host.pool().space();
-        String wanted = Optional.ofNullable(volume)
-                .map(name -> host.view().catalog().volumes().get(name))
-                .map(VolumeRecord::id)
-                .orElse("");
+        Optional<VolumeRecord> named = Optional.ofNullable(volume)
+                .map(name -> host.view().catalog().volumes().get(name));
+        // A command on one volume asks all its hosts for a report, so they start their replicas together.
+        named.ifPresent(starts::admit);
+        String wanted = named.map(VolumeRecord::id).orElse("");
         return new HostReport(
                         space.totalBytes(),
                         space.freeBytes(),
@@ -198,6 +216,7 @@ public final class VolumeWorkers implements AutoCloseable {
     /// Ends the workers without waiting for their current steps.
     public void stop() {
         loop.close();
+        starts.stop();
         workers.values().forEach(worker -> worker.loop().stop());
     }
 

@@ -95,7 +95,7 @@ public final class SimulatedHost {
         EtcdClient etcd = site.etcd().client(name);
         Nodes nodes = site.nodes().start(config, etcd);
         ClusterService running =
-                ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt(), mounts));
+                ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt(), mounts, 1));
         monitor = nodes.monitor();
         service = running;
         changed.signal();

@@ -267,7 +267,7 @@ class AdviceTest {
                         GIB,
                         GIB,
                         null,
-                        Map.of("01", new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, null)),
+                        Map.of("01", new HostReport.VolumeReport(0, null, null, node, 0L, lost, null, null, null)),
                         List.of()));
         assertAdvises(
                 ProblemKind.LOST_BLOCKS,

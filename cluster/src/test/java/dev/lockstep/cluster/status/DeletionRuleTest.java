@@ -68,7 +68,7 @@ class DeletionRuleTest {
         hosts.forEach((host, integrity) -> {
             var node = new HostReport.NodeReport(
                     new NodeFacts(host.equals("a"), record, connected, 1 << 20), false, null, Map.of(), null);
-            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null);
+            var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null);
             reports.put(host, new HostReport(0, 0, null, Map.of("01", replica), List.of()));
             leases.put(host, new Presence(0, null, Set.of(), 0));
         });

@@ -4,12 +4,15 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME_BYTES;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.members;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.event.ClusterEvent;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
@@ -19,11 +22,17 @@ import java.util.Objects;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 
-/// A cluster with so many volumes that its hosts handle the changes of membership records together.
+/// A cluster with so many volumes that its hosts handle the changes of membership records together, and start their
+/// replicas in turns.
 @Slow
 class ManyVolumesTest {
     private static final int VOLUMES = 32;
     private static final int MOVES = 2;
+
+    /// How many replicas a simulated host starts at a time, and for how long each counts.
+    private static final int TURNS = 24;
+
+    private static final long TURN_MILLIS = 20_000;
 
     @Test
     void each_change_of_the_members_is_one_event() throws IOException {
@@ -55,5 +64,56 @@ class ManyVolumesTest {
                             .map(ClusterEvent::message)
                             .toList());
         });
+    }
+
+    @Test
+    void after_a_crash_of_all_hosts_the_replicas_start_in_turns_and_stay_in_sync() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            createAndCrash(cluster);
+            long crashMs = Time.now().toEpochMilli();
+            cluster.start("alpha", "bravo", "charlie");
+            cluster.awaitAttention("alpha", "Wait until its replicas have started");
+            ClusterClient client = cluster.on("alpha");
+            var _ = VolumeSite.await(
+                    () -> client.status().volumes(), all -> all.stream().allMatch(VolumeStatus::settled));
+            assertTrue(Time.now().toEpochMilli() - crashMs < TURN_MILLIS, "a replica in sync has kept its turn");
+            try (BlockDevice disk = cluster.open("bravo")) {
+                VolumeSite.assertWritten(disk, 1);
+            }
+            var query = new ClusterCalls.EventQuery(null, null, "replica", null, null, null, 100);
+            assertEquals(
+                    List.of("alpha is the primary again", "bravo is the primary again", "charlie is the primary again"),
+                    client.call(ClusterCalls.EVENTS, query).events().stream()
+                            .map(ClusterEvent::message)
+                            .distinct()
+                            .sorted()
+                            .toList());
+        });
+    }
+
+    @Test
+    void unavailable_volumes_delay_the_others_for_one_turn_and_a_named_one_not_at_all() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            createAndCrash(cluster);
+            cluster.start("alpha");
+            ClusterClient client = cluster.on("alpha");
+            Task.Work<Long> queued = () -> client.status().volumes().stream()
+                    .filter(it -> it.notes().toString().contains("is starting its replicas"))
+                    .count();
+            var _ = VolumeSite.await(queued, count -> count == VOLUMES - TURNS);
+            VolumeStatus _ = client.volume(VOLUME);
+            var _ = VolumeSite.await(queued, count -> count == VOLUMES - TURNS - 1);
+            var _ = VolumeSite.await(queued, count -> count == 0);
+        });
+    }
+
+    /// Creates the volumes, of which [VolumeSite#VOLUME] is the last by name, and kills all hosts.
+    private static void createAndCrash(VolumeSite cluster) throws IOException, InterruptedException {
+        ClusterClient client = cluster.on("alpha");
+        for (int index = 1; index < VOLUMES; index++) {
+            VolumeStatus _ = client.create("idle" + index, VOLUME_BYTES, 3);
+        }
+        var _ = cluster.create(3);
+        cluster.kill("alpha", "bravo", "charlie");
     }
 }
