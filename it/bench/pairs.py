@@ -57,6 +57,22 @@ def wait_for(what, condition, seconds=300):
     sys.exit(f"timed out waiting for {what}")
 
 
+def sync_seconds(directory):
+    """Returns the mean time of a synchronous write of 4 KiB to the drive."""
+    with tempfile.TemporaryFile(dir=directory) as file:
+        begin, count = time.monotonic(), 0
+        while time.monotonic() - begin < 0.5:
+            os.pwritev(file.fileno(), [bytes(4096)], 0, os.RWF_DSYNC)
+            count += 1
+        return (time.monotonic() - begin) / count
+
+
+def await_drive(directory, rested_seconds):
+    """Waits until `sync_seconds` is near an earlier result again. A drive can be slow for minutes after the disks were filled."""
+    os.sync()
+    wait_for("the drive to recover", lambda: all(sync_seconds(directory) < 1.5 * rested_seconds for _ in range(4)), 600)
+
+
 @contextlib.contextmanager
 def disks(parent, size, filled, names="PS", preallocated=False):
     """Creates a disk for each node, all with equal contents, and yields their directory."""
