@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.snapshot.Copies;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Membership;
 import java.util.List;
 import java.util.Map;
@@ -178,8 +179,22 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                 !view.needs(host, volume)
                         || view.membership(volume).stream()
                                 .flatMap(it -> it.inSync().stream())
-                                .anyMatch(it -> !it.equals(host) && !view.isRemoved(it) && view.isWorking(it, volume));
+                                .anyMatch(it -> !it.equals(host)
+                                        && !view.isRemoved(it)
+                                        && view.isWorking(it, volume)
+                                        && runsCopy(it));
         };
+    }
+
+    /// Whether a host reports a running replica with data. One on a new disk stays in the in-sync set without a
+    /// primary.
+    private boolean runsCopy(String host) {
+        return Optional.ofNullable(reports.get(host))
+                .map(it -> it.volumes().get(volume.id()))
+                .map(HostReport.VolumeReport::node)
+                .filter(it ->
+                        it.facts().primary() || it.copy() == null || it.copy().disk() != DiskState.INCONSISTENT)
+                .isPresent();
     }
 
     private static Optional<Objection> divergence(Finding finding) {

@@ -104,4 +104,18 @@ class RecoveryTest {
             client.remove(lost, true);
         });
     }
+
+    @Test
+    void the_host_of_the_last_copy_is_not_removed_in_favour_of_a_new_disk() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(2);
+            String emptied = hosts.getLast();
+            cluster.kill(hosts.getFirst(), emptied);
+            cluster.site().host(emptied).replaceDisk();
+            cluster.start(emptied);
+            cluster.awaitAttention(emptied, emptied + " has no data");
+            VolumeSite.assertRejected(
+                    "only current copy", () -> cluster.on(emptied).remove(hosts.getFirst(), true));
+        });
+    }
 }
