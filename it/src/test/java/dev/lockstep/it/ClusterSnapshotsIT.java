@@ -136,15 +136,16 @@ class ClusterSnapshotsIT {
     }
 
     @Test
-    void any_host_reads_the_changes_between_the_snapshots_of_backups() throws Exception {
+    void any_host_reads_the_changes_between_two_snapshots() throws Exception {
         var _ = cluster.on("a").create("vm3", SIZE, 1);
         SnapshotService service = cluster.service("a").snapshots();
         on("a").fill("vm3", 1, 1, 1);
-        Snapshot older = service.create(List.of("vm3"), "one", Snapshot.Owner.BACKUP)
+        // Without a schedule, the cluster would delete the snapshots of backups within seconds.
+        Snapshot older = service.create(List.of("vm3"), "one", Snapshot.Owner.USER)
                 .volumes()
                 .getFirst();
         on("a").fill("vm3", 2);
-        Snapshot newer = service.create(List.of("vm3"), "two", Snapshot.Owner.BACKUP)
+        Snapshot newer = service.create(List.of("vm3"), "two", Snapshot.Owner.USER)
                 .volumes()
                 .getFirst();
         on("a").fill("vm3", 3, 3, 3);
@@ -159,6 +160,6 @@ class ClusterSnapshotsIT {
                 TestSnapshots.assertFilled(disk, 2, 1, 1);
             }
         }
-        cluster.on("b").delete("vm3");
+        cluster.on("b").delete("vm3", true);
     }
 }
