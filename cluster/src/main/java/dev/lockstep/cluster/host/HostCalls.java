@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.io.IOException;
@@ -110,6 +111,13 @@ public final class HostCalls {
     public static Map<String, HostReport> reports(
             LocalHost local, ClusterView view, VolumeRecord volume, Predicate<String> chosen) {
         return local.peers().gather(view.catalog().presentHosts(chosen), REPORT, new Report(volume.name()));
+    }
+
+    /// Makes the hosts of a volume start their replicas, if those wait for their turn. It does not block.
+    public static void requestStart(LocalHost local, VolumeRecord volume) {
+        Task<?> _ = Task.run("start of " + volume.name(), () -> {
+            var _ = reports(local, local.view(), volume, volume::involves);
+        });
     }
 
     /// Returns the reports on one volume of the online hosts that may have a replica of it.

@@ -127,7 +127,7 @@ public record HostReport(
     /// @param integrity that of its replica, as it was last seen running; null if that is unknown
     /// @param image the path of an image with data whose replica has no usable state; null if there is none
     /// @param writer whether its clients were the last to write; null from release 8b517ea5 and earlier ones
-    /// @param starting whether the start of the service has yet to bring its replica up; null from those releases
+    /// @param starting whether its replica waits for its turn to start; null from those releases
     public record VolumeReport(
             int clients,
             @Nullable String failure,
@@ -179,7 +179,8 @@ public record HostReport(
     public record Progress(long copiedBytes, long totalBytes) {}
 
     /// Returns a view in which only the hosts that have responded are online, with the faults that they have reported.
-    /// A lease outlasts a crash by seconds, and shows a failed replica only after `replace-after`.
+    /// A lease outlasts a crash by seconds, and shows a failed replica only after `replace-after`. A replica that
+    /// waits for its start counts as failed, because nothing has checked it.
     public static ClusterView confirm(ClusterView view, Map<String, HostReport> reports) {
         Map<String, Presence> online = new HashMap<>();
         view.online()
@@ -188,10 +189,15 @@ public record HostReport(
         return new ClusterView(view.catalog(), online, view.memberships(), view.scrubs(), view.faultNote());
     }
 
+    /// Whether the replica of the volume with an ID waits for its turn to start.
+    public boolean awaitsStart(String id) {
+        return Optional.ofNullable(volumes.get(id)).map(VolumeReport::starting).orElse(false);
+    }
+
     private Presence amend(Presence presence) {
         Set<String> failed = new HashSet<>(presence.failedVolumes());
         volumes.entrySet().stream()
-                .filter(it -> it.getValue().failure() != null)
+                .filter(it -> it.getValue().failure() != null || awaitsStart(it.getKey()))
                 .forEach(it -> failed.add(it.getKey()));
         return new Presence(
                 presence.freeBytes(), poolFault, failed, presence.newerCatalog(), presence.version(), presence.links());

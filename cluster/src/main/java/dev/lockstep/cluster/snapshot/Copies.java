@@ -208,7 +208,7 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
                                     doubters(oldest).getFirst()),
                     Advice.OTHER,
                     oldest.deletion().withLoss(true)));
-        } else if (!absent.isEmpty()) {
+        } else if (!absent.isEmpty() && reports.values().stream().noneMatch(it -> it.awaitsStart(volume.id()))) {
             List<Advice> advice = new ArrayList<>();
             unknownHosts(volume)
                     .forEach(it -> advice.add(Advice.to(Action.START_HOST).onHost(it)));

@@ -4,6 +4,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
@@ -38,7 +39,7 @@ final class Primaries implements AutoCloseable {
     static Primaries connect(SnapshotHost host, List<VolumeRecord> volumes, String id)
             throws IOException, InterruptedException {
         Deadline deadline = Deadline.after(CONNECT_TIMEOUT);
-        while (true) {
+        for (int attempt = 1; ; attempt++) {
             Primaries primaries = new Primaries(id);
             try {
                 primaries.open(host, volumes);
@@ -47,6 +48,9 @@ final class Primaries implements AutoCloseable {
                 primaries.close();
                 if (!(e instanceof IOException) || !deadline.pause(RETRY_INTERVAL)) {
                     throw e;
+                }
+                if (attempt == 1) {
+                    volumes.forEach(it -> HostCalls.requestStart(host.local(), it));
                 }
             }
         }

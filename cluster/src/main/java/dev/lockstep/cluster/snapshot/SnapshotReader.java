@@ -12,6 +12,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.colo.machine.Nonce;
@@ -160,6 +161,9 @@ final class SnapshotReader implements BlockDevice {
                                     new SnapshotCalls.Probe(
                                             volume.selector(), snapshot.id(), offset, length, isStatus))) {
                         return Optional.empty();
+                    }
+                    if (remote && attempt == volume.hosts().size()) {
+                        HostCalls.requestStart(host.local(), volume);
                     }
                     if (!remote || !deadline.pause(attempt > volume.hosts().size() ? RETRY_INTERVAL : Duration.ZERO)) {
                         throw new BlockException(

@@ -160,10 +160,10 @@ public final class Diagnosis {
                 : Data.OUTDATED;
     }
 
-    /// Whether a host's copy cannot be chosen only because its replica has not started.
+    /// Whether a host's copy cannot be chosen only because its replica, or another, has not started.
     public boolean mayBeStarting(String host) {
         return copies.stream().anyMatch(it -> it.host().equals(host))
-                && (obstacle(host) == Obstacle.NOT_RUNNING || isQueued(host));
+                && (obstacle(host) == Obstacle.NOT_RUNNING || queuedCopy().isPresent());
     }
 
     private boolean isQueued(String host) {
@@ -194,9 +194,7 @@ public final class Diagnosis {
             if (statelessImage(host).isPresent()) {
                 return Obstacle.NO_STATE;
             }
-            return report(host).map(HostReport.VolumeReport::starting).orElse(false)
-                    ? Obstacle.QUEUED
-                    : Obstacle.NOT_RUNNING;
+            return report.awaitsStart(volume.id()) ? Obstacle.QUEUED : Obstacle.NOT_RUNNING;
         }
         if (facts(host).isEmpty()) {
             return Obstacle.OLD_RELEASE;

@@ -7,15 +7,18 @@ import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
+import dev.lockstep.cluster.snapshot.Clone;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
+import java.util.stream.Collectors;
 
 /// Limits how many replicas of a starting service elect their primaries and resynchronise at a time. Thread-safe.
 ///
@@ -27,7 +30,7 @@ public final class StartQueue {
     /// A replica spends the first seconds of its turn idle, because an election follows the heartbeat time-out.
     private static final int TURNS_PER_PROCESSOR = 24;
 
-    /// After this time a replica no longer counts, so that an unavailable volume or a long resync delays no other.
+    /// After this time a replica no longer counts, which limits the delay by unavailable volumes and long resyncs.
     private static final Duration TURN_MAX = Duration.ofSeconds(20);
 
     private static final Duration INTERVAL = Duration.ofMillis(200);
@@ -58,12 +61,18 @@ public final class StartQueue {
         this.wake = wake;
     }
 
-    /// Queues the replicas of a host, those of guests and mounts first. It is called once, before any has started.
+    /// Queues the replicas of a host: first ISO images and the sources of clones, and then those of guests and mounts.
+    /// It is called once, before any has started.
     void start(ClusterView view, String host) {
         Catalog catalog = view.catalog();
+        Set<String> sources = catalog.volumes().values().stream()
+                .flatMap(it -> Clone.of(catalog, it).stream())
+                .map(it -> it.source().volumeId())
+                .collect(Collectors.toSet());
         List<VolumeRecord> volumes = catalog.volumes().values().stream()
                 .filter(it -> it.membershipId() != null && it.hosts().contains(host))
-                .sorted(Comparator.comparing((VolumeRecord it) -> !isInUse(catalog, it.name()))
+                .sorted(Comparator.comparing((VolumeRecord it) -> !it.isReadOnly() && !sources.contains(it.id()))
+                        .thenComparing(it -> !isInUse(catalog, it.name()))
                         .thenComparing(VolumeRecord::name))
                 .toList();
         if (volumes.size() > turnsMax && Feature.QUEUED_STARTS.obstacle(view).isEmpty()) {
@@ -88,12 +97,20 @@ public final class StartQueue {
         return stages.containsKey(volume.id());
     }
 
-    /// Begins the turn of a replica now, if it still waits.
-    void admit(VolumeRecord volume) {
-        if (stages.replace(volume.id(), Stage.WAITING, Stage.STARTING)) {
+    /// Begins the turn of a waiting replica now, and returns whether it has. Many clients at once can at most double
+    /// the
+    /// number of turns.
+    boolean admit(VolumeRecord volume) {
+        return turns.size() < 2 * turnsMax && beginTurn(volume);
+    }
+
+    private boolean beginTurn(VolumeRecord volume) {
+        boolean begins = stages.replace(volume.id(), Stage.WAITING, Stage.STARTING);
+        if (begins) {
             turns.put(volume, Deadline.after(TURN_MAX));
             wake.accept(volume.name());
         }
+        return begins;
     }
 
     private Duration advance() {
@@ -104,7 +121,7 @@ public final class StartQueue {
             }
         });
         while (turns.size() < turnsMax && !waiting.isEmpty()) {
-            admit(waiting.remove());
+            boolean _ = beginTurn(waiting.remove());
         }
         return stages.isEmpty() ? Loop.UNTIL_WOKEN : INTERVAL;
     }

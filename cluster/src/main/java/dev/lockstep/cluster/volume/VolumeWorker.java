@@ -7,6 +7,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SizeRejectedException;
@@ -22,6 +23,7 @@ import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.node.MemberNode;
+import dev.lockstep.colo.volume.ServedVolume;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
@@ -106,6 +108,15 @@ public final class VolumeWorker {
     /// Looks at the volume's clients and damaged blocks, and wakes the worker if they cause work. It does not block.
     void sample(ClusterView view) {
         VolumeRecord volume = served;
+        if (volume != null
+                && starts.isWaiting(volume)
+                && host.nodes()
+                        .served(name)
+                        .filter(ServedVolume::pollRefusedClients)
+                        .isPresent()
+                && starts.admit(volume)) {
+            HostCalls.requestStart(host, volume);
+        }
         boolean follows = volume != null && following.sample(view, volume);
         boolean surveys = volume != null && readers.sample(view, volume);
         if (replica.integrity().hasChanged() || follows || surveys) {
@@ -147,6 +158,10 @@ public final class VolumeWorker {
         if (volume == null || (clients == 0 && !volume.involves(host.name()))) {
             return Map.of();
         }
+        // It is read before the node, so that a replica which has just started does not look empty.
+        boolean starting = starts.contains(volume)
+                && replica.failure() == null
+                && host.nodes().replica(name).isEmpty();
         Exception failure = loop.failure();
         return Map.of(
                 volume.id(),
@@ -163,7 +178,7 @@ public final class VolumeWorker {
                         replica.integrity().report().orElse(null),
                         replica.statelessImage(),
                         host.nodes().isWriter(name),
-                        starts.contains(volume)));
+                        starting));
     }
 
     /// Whether this host serves the volume with an ID, with at least this size.

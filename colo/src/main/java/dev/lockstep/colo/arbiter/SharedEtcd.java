@@ -68,7 +68,7 @@ final class SharedEtcd implements EtcdMirror.Listener {
         this.options = options;
         session = new EtcdSession(options);
         etcd = new Etcd(session, REQUEST_TIMEOUT, session::close);
-        // Clients of their own do not queue behind the nodes' reads.
+        // With a client of their own, the batches do not queue behind single requests.
         transactions = new TransactionBatcher(etcd.withTimeout(REQUEST_TIMEOUT));
     }
 

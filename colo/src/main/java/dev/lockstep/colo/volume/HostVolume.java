@@ -20,6 +20,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -59,6 +60,7 @@ public final class HostVolume implements ServedVolume {
     private final ClientServer clients;
     private final Volume volume;
     private final Forwarder forwarder;
+    private final AtomicBoolean refused = new AtomicBoolean();
     private final Replica absent;
     private volatile Replica replica;
 
@@ -96,9 +98,11 @@ public final class HostVolume implements ServedVolume {
         @Override
         public Optional<String> refusal() {
             // A client can arrive while the constructor runs.
-            return forwarder == null || !clients.list().isEmpty()
-                    ? Optional.empty()
-                    : Optional.of("the volume '%s' waits for %s".formatted(name, waitingFor()));
+            if (forwarder == null || !clients.list().isEmpty()) {
+                return Optional.empty();
+            }
+            refused.set(true);
+            return Optional.of("the volume '%s' waits for %s".formatted(name, waitingFor()));
         }
 
         @Override
@@ -178,6 +182,11 @@ public final class HostVolume implements ServedVolume {
     @Override
     public long pollForwardedReads() {
         return primary().map(PrimaryVolume::pollForwardedReads).orElse(0L);
+    }
+
+    @Override
+    public boolean pollRefusedClients() {
+        return refused.getAndSet(false);
     }
 
     @Override

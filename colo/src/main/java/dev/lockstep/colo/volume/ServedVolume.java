@@ -46,6 +46,9 @@ public interface ServedVolume {
     /// Returns the number of reads that this host has served as the primary for other hosts since the last call.
     long pollForwardedReads();
 
+    /// Returns whether a client was refused since the last call, because this host has neither a replica nor a route.
+    boolean pollRefusedClients();
+
     /// Whether this host serves as the primary.
     boolean isPrimary();
 }

@@ -26,6 +26,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.SortedSet;
 import java.util.TreeSet;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
@@ -78,6 +79,7 @@ final class SimulatedVolume implements ServedVolume, Exports {
     private @Nullable Group group;
     private @Nullable Export export;
     private long revertedAt;
+    private final AtomicBoolean refused = new AtomicBoolean();
     private boolean lostWrites;
     private boolean changing;
     private boolean stopping;
@@ -294,6 +296,7 @@ final class SimulatedVolume implements ServedVolume, Exports {
         if (replica != null && replica.node().isReverting()) {
             return new Refused("the volume is being reverted to a snapshot; try again when that has finished");
         } else if (size == 0) {
+            refused.set(true);
             return new Refused("the volume '%s' waits for the primary".formatted(name));
         } else if (reservation.isPresent() && !admitted) {
             return new Refused(reservation.get());
@@ -391,6 +394,11 @@ final class SimulatedVolume implements ServedVolume, Exports {
         long reads = localRoute().map(it -> it.forwardedReads).orElse(0L);
         localRoute().ifPresent(it -> it.forwardedReads = 0);
         return reads;
+    }
+
+    @Override
+    public boolean pollRefusedClients() {
+        return refused.getAndSet(false);
     }
 
     @Override

@@ -4,6 +4,7 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME_BYTES;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.members;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
@@ -14,6 +15,10 @@ import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -21,6 +26,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// A cluster with so many volumes that its hosts handle the changes of membership records together, and start their
 /// replicas in turns.
@@ -97,14 +104,73 @@ class ManyVolumesTest {
             createAndCrash(cluster);
             cluster.start("alpha");
             ClusterClient client = cluster.on("alpha");
-            Task.Work<Long> queued = () -> client.status().volumes().stream()
-                    .filter(it -> it.notes().toString().contains("is starting its replicas"))
-                    .count();
+            Task.Work<Long> queued = () -> queued(client);
             var _ = VolumeSite.await(queued, count -> count == VOLUMES - TURNS);
             VolumeStatus _ = client.volume(VOLUME);
             var _ = VolumeSite.await(queued, count -> count == VOLUMES - TURNS - 1);
             var _ = VolumeSite.await(queued, count -> count == 0);
         });
+    }
+
+    @Test
+    void a_waiting_replica_neither_permits_a_drain_nor_has_lost_its_snapshots() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            createAndCrash(cluster);
+            cluster.start("alpha", "bravo", "charlie");
+            ClusterClient client = cluster.on("alpha");
+            var _ = VolumeSite.await(
+                    () -> notes(client), it -> it.contains("bravo is starting") && it.contains("charlie is starting"));
+            assertFalse(notes(client).contains("snapshot delete"));
+            VolumeSite.assertRejected("would have 0 of its 3 replicas", () -> client.drain("bravo", false, false));
+        });
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"client", "snapshot", "reader"})
+    void a_volume_that_is_needed_skips_the_queue(String user) throws IOException {
+        VolumeSite.run(3, cluster -> {
+            createAndCrash(cluster);
+            // Without the third host, the first turns last for several seconds.
+            cluster.start("alpha", "bravo");
+            ClusterClient client = cluster.on("alpha");
+            var _ = VolumeSite.await(() -> notes(client), it -> it.contains("bravo is starting"));
+            Task<?> _ = Task.run(user, () -> {
+                switch (user) {
+                    case "client" -> cluster.open("alpha").close();
+                    case "snapshot" -> snapshot(cluster, "later");
+                    default ->
+                        VolumeSite.assertWritten(
+                                cluster.site()
+                                        .host("alpha")
+                                        .network()
+                                        .open(RemoteOptions.of(new NbdUri(Site.EXPORT, VOLUME + "@first"))),
+                                1);
+                }
+            });
+            var _ = VolumeSite.await(() -> queued(client), count -> count == VOLUMES - TURNS - 1);
+        });
+    }
+
+    private static long queued(ClusterClient client) throws IOException, InterruptedException {
+        return client.status().volumes().stream()
+                .filter(it -> it.notes().toString().contains("is starting its replicas"))
+                .count();
+    }
+
+    /// Returns the notes on [VolumeSite#VOLUME] without naming it, which would start it.
+    private static String notes(ClusterClient client) throws IOException, InterruptedException {
+        return client.status().volumes().stream()
+                .filter(it -> it.name().equals(VOLUME))
+                .map(VolumeStatus::notes)
+                .toList()
+                .toString();
+    }
+
+    private static void snapshot(VolumeSite cluster, String name) throws IOException, InterruptedException {
+        var _ = cluster.on("alpha")
+                .call(
+                        SnapshotCalls.CREATE,
+                        new SnapshotCalls.Create(List.of(VOLUME + "@" + name), false, false, false));
     }
 
     /// Creates the volumes, of which [VolumeSite#VOLUME] is the last by name, and kills all hosts.
@@ -114,6 +180,7 @@ class ManyVolumesTest {
             VolumeStatus _ = client.create("idle" + index, VOLUME_BYTES, 3);
         }
         var _ = cluster.create(3);
+        snapshot(cluster, "first");
         cluster.kill("alpha", "bravo", "charlie");
     }
 }
