@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.Sorted;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.colo.machine.CopyStatus;
+import dev.lockstep.colo.machine.DiskState;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -174,6 +175,13 @@ public record HostReport(
         public boolean acceptsWrites() {
             return !holdsWrites && !facts.inSync().isEmpty();
         }
+
+        private boolean hasData() {
+            return copy == null
+                    || (!copy.damaged()
+                            && copy.disk() != DiskState.FAILED
+                            && (facts.primary() || copy.disk() != DiskState.INCONSISTENT));
+        }
     }
 
     public record Progress(long copiedBytes, long totalBytes) {}
@@ -201,6 +209,15 @@ public record HostReport(
                 .forEach(it -> failed.add(it.getKey()));
         return new Presence(
                 presence.freeBytes(), poolFault, failed, presence.newerCatalog(), presence.version(), presence.links());
+    }
+
+    /// Whether a host reports a running replica with data. The in-sync set may still name a damaged or new disk.
+    public static boolean runsCopy(Map<String, HostReport> reports, String host, VolumeRecord volume) {
+        return Optional.ofNullable(reports.get(host))
+                .map(it -> it.volumes().get(volume.id()))
+                .map(VolumeReport::node)
+                .filter(NodeReport::hasData)
+                .isPresent();
     }
 
     /// Whether a volume has a primary that accepts writes.

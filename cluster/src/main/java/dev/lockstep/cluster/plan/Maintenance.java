@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.BiPredicate;
 
 /// Decides whether a host can be spared. Each obstacle is a message with the cause and the remedy.
 ///
@@ -14,12 +15,16 @@ public final class Maintenance {
     private Maintenance() {}
 
     /// Returns why a host should not be stopped now: a volume would lack more than this one replica, or have none.
-    public static Optional<String> drainObstacle(ClusterView view, String host) {
+    ///
+    /// @param runsCopy whether a host runs a replica of a volume that has data
+    public static Optional<String> drainObstacle(
+            ClusterView view, String host, BiPredicate<String, VolumeRecord> runsCopy) {
         for (VolumeRecord volume : volumesOf(view, host)) {
             long others = view.membership(volume).stream()
                     .flatMap(it -> it.inSync().stream())
                     .filter(it ->
                             !it.equals(host) && view.isWorking(it, volume) && view.mode(it) == HostRecord.Mode.ACTIVE)
+                    .filter(it -> runsCopy.test(it, volume))
                     .count();
             if (others < Math.max(1, volume.replicas() - 1)) {
                 return Optional.of(

@@ -90,7 +90,9 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
             ClusterView view = HostReport.confirm(latest, reports);
             Optional<String> obstacle = request.replicas()
                     ? Maintenance.evacuationObstacle(view, name)
-                    : Maintenance.drainObstacle(view, name).or(() -> new Copies(seen, reports).soleCopyOn(name));
+                    : Maintenance.drainObstacle(
+                                    view, name, (other, volume) -> HostReport.runsCopy(reports, other, volume))
+                            .or(() -> new Copies(seen, reports).soleCopyOn(name));
             obstacle = obstacle.or(() -> members.in(latest).drainObstacle(name));
             if (obstacle.isPresent() && !request.force()) {
                 throw new IOException(obstacle.get() + ", or pass --force");

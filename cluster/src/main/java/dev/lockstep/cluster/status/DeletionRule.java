@@ -7,7 +7,6 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.snapshot.Copies;
-import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Membership;
 import java.util.List;
 import java.util.Map;
@@ -152,12 +151,22 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                     "etcd has lost the membership record of the volume %s, which shows whether the host has its only current copy; see `lockstep volume recover %1$s`"
                             .formatted(volume.name())));
         }
-        return view.isCurrent() && areOthersEnough(host, disposal)
-                ? Optional.empty()
-                : Optional.of(new Objection(
+        if (view.isCurrent() && areOthersEnough(host, disposal)) {
+            return Optional.empty();
+        }
+        for (String other : volume.hosts()) {
+            HostReport report = reports.get(other);
+            if (!other.equals(host) && report != null && report.awaitsStart(volume.id())) {
+                return Optional.of(new Objection(
                         Ground.REDUNDANCY,
-                        "it may have the only current copy of the volume %s; see `lockstep volume recover %1$s`, run `lockstep cluster drain %2$s --replicas`, or delete the volume"
-                                .formatted(volume.name(), host)));
+                        "%s is starting its replicas, so its copy of the volume %s is not checked yet; try again when they have started"
+                                .formatted(other, volume.name())));
+            }
+        }
+        return Optional.of(new Objection(
+                Ground.REDUNDANCY,
+                "it may have the only current copy of the volume %s; see `lockstep volume recover %1$s`, run `lockstep cluster drain %2$s --replicas`, or delete the volume"
+                        .formatted(volume.name(), host)));
     }
 
     private boolean areOthersEnough(String host, Disposal disposal) {
@@ -182,19 +191,8 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                                 .anyMatch(it -> !it.equals(host)
                                         && !view.isRemoved(it)
                                         && view.isWorking(it, volume)
-                                        && runsCopy(it));
+                                        && HostReport.runsCopy(reports, it, volume));
         };
-    }
-
-    /// Whether a host reports a running replica with data. One on a new disk stays in the in-sync set without a
-    /// primary.
-    private boolean runsCopy(String host) {
-        return Optional.ofNullable(reports.get(host))
-                .map(it -> it.volumes().get(volume.id()))
-                .map(HostReport.VolumeReport::node)
-                .filter(it ->
-                        it.facts().primary() || it.copy() == null || it.copy().disk() != DiskState.INCONSISTENT)
-                .isPresent();
     }
 
     private static Optional<Objection> divergence(Finding finding) {

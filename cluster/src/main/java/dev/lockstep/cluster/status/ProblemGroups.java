@@ -156,8 +156,10 @@ final class ProblemGroups {
         List<String> details = new ArrayList<>();
         // The notes on missing copies differ only in the names of the snapshots.
         if ((byText.size() > VARIANTS_MAX || symptom == ProblemKind.SNAPSHOT_COPIES) && names.size() > 1) {
-            var first = byText.entrySet().iterator().next();
-            details.add("for example %s: %s".formatted(first.getValue().getFirst(), first.getKey()));
+            var commonest = Collections.max(
+                    byText.entrySet(),
+                    Comparator.comparingInt(it -> it.getValue().size()));
+            details.add("for example %s: %s".formatted(commonest.getValue().getFirst(), commonest.getKey()));
         } else {
             byText.forEach((text, those) ->
                     details.add(those.size() == names.size() ? text : Problem.list(those) + ": " + text));

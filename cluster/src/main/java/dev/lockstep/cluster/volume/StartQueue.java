@@ -97,14 +97,13 @@ public final class StartQueue {
         return stages.containsKey(volume.id());
     }
 
-    /// Begins the turn of a waiting replica now, and returns whether it has. Many clients at once can at most double
-    /// the
-    /// number of turns.
-    boolean admit(VolumeRecord volume) {
+    /// Like [#beginTurn], but many clients at once can at most double the number of turns.
+    boolean admitClient(VolumeRecord volume) {
         return turns.size() < 2 * turnsMax && beginTurn(volume);
     }
 
-    private boolean beginTurn(VolumeRecord volume) {
+    /// Begins the turn of a waiting replica now, and returns whether it has.
+    boolean beginTurn(VolumeRecord volume) {
         boolean begins = stages.replace(volume.id(), Stage.WAITING, Stage.STARTING);
         if (begins) {
             turns.put(volume, Deadline.after(TURN_MAX));

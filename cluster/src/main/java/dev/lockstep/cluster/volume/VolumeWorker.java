@@ -114,7 +114,7 @@ public final class VolumeWorker {
                         .served(name)
                         .filter(ServedVolume::pollRefusedClients)
                         .isPresent()
-                && starts.admit(volume)) {
+                && starts.admitClient(volume)) {
             HostCalls.requestStart(host, volume);
         }
         boolean follows = volume != null && following.sample(view, volume);

@@ -185,7 +185,7 @@ public final class VolumeWorkers implements AutoCloseable {
         Optional<VolumeRecord> named = Optional.ofNullable(volume)
                 .map(name -> host.view().catalog().volumes().get(name));
         // A command on one volume asks all its hosts for a report, so they start their replicas together.
-        named.ifPresent(starts::admit);
+        named.ifPresent(starts::beginTurn);
         String wanted = named.map(VolumeRecord::id).orElse("");
         return new HostReport(
                         space.totalBytes(),

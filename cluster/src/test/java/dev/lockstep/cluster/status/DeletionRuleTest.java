@@ -15,6 +15,8 @@ import dev.lockstep.cluster.status.DeletionRule.Disposal;
 import dev.lockstep.cluster.status.DeletionRule.Finding;
 import dev.lockstep.cluster.status.DeletionRule.Ground;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.machine.CopyStatus;
+import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Arrays;
@@ -36,6 +38,7 @@ class DeletionRuleTest {
     private Set<String> recorded = Set.copyOf(ALL);
     private Set<String> connected = recorded;
     private boolean recordLost;
+    private @Nullable CopyStatus primaryCopy;
 
     /// The hosts that respond.
     private final Map<String, VolumeStatus.Integrity> hosts =
@@ -67,7 +70,11 @@ class DeletionRuleTest {
         Map<String, Presence> leases = new TreeMap<>();
         hosts.forEach((host, integrity) -> {
             var node = new HostReport.NodeReport(
-                    new NodeFacts(host.equals("a"), record, connected, 1 << 20), false, null, Map.of(), null);
+                    new NodeFacts(host.equals("a"), record, connected, 1 << 20),
+                    false,
+                    null,
+                    Map.of(),
+                    host.equals("a") ? primaryCopy : null);
             var replica = new HostReport.VolumeReport(0, null, null, node, 0L, integrity, null, null, null);
             reports.put(host, new HostReport(0, 0, null, Map.of("01", replica), List.of()));
             leases.put(host, new Presence(0, null, Set.of(), 0));
@@ -159,5 +166,14 @@ class DeletionRuleTest {
         hosts.remove("b");
         assertGround(Ground.REDUNDANCY, Disposal.ABANDON, Finding.NONE);
         assertEquals(Optional.empty(), rule().objection("b", Disposal.ABANDON, Finding.NONE));
+    }
+
+    @Test
+    void the_host_of_the_last_copy_is_not_removed_in_favour_of_a_damaged_primary() {
+        recorded = Set.of("a", "c");
+        hosts.remove("c");
+        assertGround(null, Disposal.ABANDON, Finding.NONE);
+        primaryCopy = new CopyStatus(DiskState.FAILED, true, false, false, 1, List.of());
+        assertGround(Ground.REDUNDANCY, Disposal.ABANDON, Finding.NONE);
     }
 }

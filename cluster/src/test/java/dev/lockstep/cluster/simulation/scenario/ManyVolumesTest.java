@@ -9,10 +9,13 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.event.ClusterEvent;
+import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Site;
@@ -25,6 +28,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -151,10 +155,83 @@ class ManyVolumesTest {
         });
     }
 
+    @Test
+    void iso_images_and_the_sources_of_clones_start_first() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            create(cluster, VOLUMES);
+            ClusterClient client = cluster.on("alpha");
+            String digest = MediaVolumes.digest(new MemoryDevice(VOLUME_BYTES));
+            String iso = new MediaVolumes(client, cluster.site().host("alpha").network(), _ -> {})
+                    .obtain("tools.iso", digest, VOLUME_BYTES, 3, _ -> {});
+            // The clone is last in the queue, so its reads cannot start the source.
+            var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume("vm2", VOLUME + "@first", null, null));
+            cluster.kill("alpha", "bravo", "charlie");
+            cluster.start("alpha");
+            ClusterClient restarted = cluster.on("alpha");
+            List<String> waiting = VolumeSite.await(() -> waiting(restarted), it -> it.size() == VOLUMES + 2 - TURNS);
+            assertEquals(
+                    List.of("vm2"),
+                    Stream.of(iso, VOLUME, "vm2").filter(waiting::contains).toList());
+        });
+    }
+
+    @Test
+    void a_recovery_waits_for_the_start_of_another_replica() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            createAndCrash(cluster);
+            cluster.start("alpha");
+            ClusterClient client = cluster.on("alpha");
+            var _ = cluster.awaitVolume("alpha", it -> it.notes().toString().contains("not flushed before its crash"));
+            cluster.start("bravo");
+            var _ = VolumeSite.await(() -> notes(client), it -> it.contains("bravo is starting"));
+            assertEquals("alpha", client.recover(VOLUME, "alpha", false).primary());
+            try (BlockDevice disk = cluster.open("alpha")) {
+                VolumeSite.assertWritten(disk, 1);
+            }
+        });
+    }
+
+    @Test
+    void a_recovery_skips_the_queue_when_clients_have_taken_all_turns() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            create(cluster, 2 * TURNS + 1);
+            cluster.kill("alpha", "bravo", "charlie");
+            cluster.start("alpha");
+            ClusterClient client = cluster.on("alpha");
+            for (String name : VolumeSite.await(() -> waiting(client), it -> it.size() == TURNS + 1)) {
+                if (!name.equals(VOLUME)) {
+                    var options = RemoteOptions.of(new NbdUri(Site.EXPORT, name));
+                    VolumeSite.assertRejected(
+                            "waits for",
+                            () -> cluster.site().host("alpha").network().open(options));
+                }
+            }
+            var _ = VolumeSite.await(() -> waiting(client), List.of(VOLUME)::equals);
+            assertEquals("alpha", client.recover(VOLUME, "alpha", false).primary());
+        });
+    }
+
+    @Test
+    void a_removal_does_not_advise_deleting_a_volume_whose_replicas_wait() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            createAndCrash(cluster);
+            cluster.start("alpha", "bravo");
+            ClusterClient client = cluster.on("alpha");
+            var _ = VolumeSite.await(() -> notes(client), it -> it.contains("bravo is starting"));
+            VolumeSite.assertRejected("is starting its replicas", () -> client.remove("charlie", true));
+        });
+    }
+
     private static long queued(ClusterClient client) throws IOException, InterruptedException {
+        return waiting(client).size();
+    }
+
+    /// Returns the names of the unavailable volumes of which a replica waits for its turn.
+    private static List<String> waiting(ClusterClient client) throws IOException, InterruptedException {
         return client.status().volumes().stream()
                 .filter(it -> it.notes().toString().contains("is starting its replicas"))
-                .count();
+                .map(VolumeStatus::name)
+                .toList();
     }
 
     /// Returns the notes on [VolumeSite#VOLUME] without naming it, which would start it.
@@ -173,14 +250,18 @@ class ManyVolumesTest {
                         new SnapshotCalls.Create(List.of(VOLUME + "@" + name), false, false, false));
     }
 
-    /// Creates the volumes, of which [VolumeSite#VOLUME] is the last by name, and kills all hosts.
     private static void createAndCrash(VolumeSite cluster) throws IOException, InterruptedException {
+        create(cluster, VOLUMES);
+        cluster.kill("alpha", "bravo", "charlie");
+    }
+
+    /// Creates volumes, of which [VolumeSite#VOLUME] is the last by name and has a snapshot.
+    private static void create(VolumeSite cluster, int count) throws IOException, InterruptedException {
         ClusterClient client = cluster.on("alpha");
-        for (int index = 1; index < VOLUMES; index++) {
+        for (int index = 1; index < count; index++) {
             VolumeStatus _ = client.create("idle" + index, VOLUME_BYTES, 3);
         }
         var _ = cluster.create(3);
         snapshot(cluster, "first");
-        cluster.kill("alpha", "bravo", "charlie");
     }
 }

@@ -118,4 +118,19 @@ class RecoveryTest {
                     "only current copy", () -> cluster.on(emptied).remove(hosts.getFirst(), true));
         });
     }
+
+    @Test
+    void a_new_disk_does_not_permit_the_drain_of_the_last_copy() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            List<String> hosts = cluster.create(2);
+            String emptied = hosts.getLast();
+            cluster.kill(hosts.getFirst(), emptied);
+            cluster.site().host(emptied).replaceDisk();
+            cluster.start(emptied);
+            cluster.awaitAttention(emptied, emptied + " has no data");
+            cluster.start(hosts.getFirst());
+            ClusterClient client = cluster.on(emptied);
+            VolumeSite.assertRejected("0 of its 2 replicas", () -> client.drain(hosts.getFirst(), false, false));
+        });
+    }
 }
