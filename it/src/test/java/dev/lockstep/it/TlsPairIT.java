@@ -5,10 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.block.SoakOnly;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
+import java.util.Map;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -28,7 +28,6 @@ class TlsPairIT {
         replicates("--tls-certificates", pki.toString());
     }
 
-    @SoakOnly
     @Test
     void a_pair_with_pre_shared_keys_replicates_and_fails_over() throws Exception {
         Path keys = Files.writeString(directory.resolve("keys.psk"), "qemu:00112233445566778899\n");
@@ -44,7 +43,9 @@ class TlsPairIT {
                     "0.0.0.0:" + pair.targetPort(),
                     "--monitor",
                     pair.secondaryMonitor().replace("127.0.0.1", "0.0.0.0"));
-            Lockstep primary = pair.startPrimary("--sync", "none", option, credentials);
+            // With the launcher's own JIT options, the primary chooses AES, as in production.
+            Lockstep primary =
+                    pair.startPrimary(Map.of("LOCKSTEP_JAVA_OPTS", ""), "--sync", "none", option, credentials);
             Guest.run(primary.uri(), "write -P 1 0 1M", "write -P 2 4M 64k");
             pair.checkpoint();
             Guest.run(primary.uri(), "write -P 9 0 512k");

@@ -26,11 +26,15 @@ import org.jspecify.annotations.Nullable;
 /// The client and server for TLS with pre-shared keys: protocol versions, cipher suites and key
 /// selection.
 final class PskPeers {
+    /// Only C2 uses the processor's AES instructions. Without them, ChaCha20 is four times as fast as AES.
+    private static final boolean LACKS_C2 =
+            System.getProperty("java.vm.info", "").contains("emulated-client");
+
     /// AEAD suites only, those with forward secrecy first. In TLS 1.3 an external key uses SHA-256,
     /// which restricts the suites (RFC 8446, 4.2.11).
     private static final int[] CIPHER_SUITES = {
-        CipherSuite.TLS_AES_128_GCM_SHA256,
-        CipherSuite.TLS_CHACHA20_POLY1305_SHA256,
+        LACKS_C2 ? CipherSuite.TLS_CHACHA20_POLY1305_SHA256 : CipherSuite.TLS_AES_128_GCM_SHA256,
+        LACKS_C2 ? CipherSuite.TLS_AES_128_GCM_SHA256 : CipherSuite.TLS_CHACHA20_POLY1305_SHA256,
         CipherSuite.TLS_ECDHE_PSK_WITH_AES_256_GCM_SHA384,
         CipherSuite.TLS_ECDHE_PSK_WITH_AES_128_GCM_SHA256,
         CipherSuite.TLS_ECDHE_PSK_WITH_CHACHA20_POLY1305_SHA256,

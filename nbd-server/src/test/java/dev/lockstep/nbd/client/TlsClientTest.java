@@ -49,6 +49,8 @@ import javax.net.ssl.SSLEngine;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Tests the TLS client against third-party servers, which use GnuTLS.
 @NeedsPeers
@@ -164,6 +166,15 @@ class TlsClientTest {
             try (PeerServer qemu = qemuNbd("tls-creds-psk,dir=" + keys + priority)) {
                 assertWorks(qemu, psk());
             }
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"1.3, AES-128-GCM", "1.3, CHACHA20-POLY1305", "1.2, CHACHA20-POLY1305"})
+    void pre_shared_keys_work_with_each_cipher(String version, String cipher) throws Exception {
+        String priority = ",priority=NORMAL:-VERS-ALL:+VERS-TLS%s:-CIPHER-ALL:+%s".formatted(version, cipher);
+        try (PeerServer qemu = qemuNbd("tls-creds-psk,dir=" + keys + priority)) {
+            assertWorks(qemu, psk());
         }
     }
 

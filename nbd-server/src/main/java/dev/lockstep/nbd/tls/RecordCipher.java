@@ -5,19 +5,23 @@ import java.security.GeneralSecurityException;
 import javax.crypto.Cipher;
 import javax.crypto.SecretKey;
 import javax.crypto.spec.GCMParameterSpec;
+import javax.crypto.spec.IvParameterSpec;
 import javax.crypto.spec.SecretKeySpec;
 import org.bouncycastle.tls.AlertDescription;
 import org.bouncycastle.tls.TlsFatalAlert;
 import org.bouncycastle.tls.crypto.impl.TlsAEADCipherImpl;
 import org.jspecify.annotations.Nullable;
 
-/// Encrypts or decrypts the records of one direction with the JDK's AES-GCM. Not thread-safe.
+/// Encrypts or decrypts the records of one direction with the JDK's AES-GCM or ChaCha20-Poly1305. Not thread-safe.
 ///
-/// Bouncy Castle's own adapter searches the security providers for each record.
-final class AesGcm implements TlsAEADCipherImpl {
-    static final String TRANSFORMATION = "AES/GCM/NoPadding";
+/// Bouncy Castle's own adapter for the former searches the security providers for each record, and that for the
+/// latter needs Bouncy Castle's provider.
+final class RecordCipher implements TlsAEADCipherImpl {
+    static final String AES_GCM = "AES/GCM/NoPadding";
+    static final String CHACHA20_POLY1305 = "ChaCha20-Poly1305";
 
     private final Cipher cipher;
+    private final boolean aes;
     private final int mode;
     private @Nullable SecretKey key;
 
@@ -25,20 +29,22 @@ final class AesGcm implements TlsAEADCipherImpl {
     /// large as the caller's for each.
     private byte[] plaintext = new byte[0];
 
-    AesGcm(boolean encrypts) throws GeneralSecurityException {
-        cipher = Cipher.getInstance(TRANSFORMATION);
+    RecordCipher(String transformation, boolean encrypts) throws GeneralSecurityException {
+        cipher = Cipher.getInstance(transformation);
+        aes = transformation.equals(AES_GCM);
         mode = encrypts ? Cipher.ENCRYPT_MODE : Cipher.DECRYPT_MODE;
     }
 
     @Override
     public void setKey(byte[] bytes, int offset, int length) {
-        key = new SecretKeySpec(bytes, offset, length, "AES");
+        key = new SecretKeySpec(bytes, offset, length, aes ? "AES" : "ChaCha20");
     }
 
     @Override
     public void init(byte[] nonce, int tagBytes) throws IOException {
         try {
-            cipher.init(mode, key, new GCMParameterSpec(tagBytes * Byte.SIZE, nonce));
+            cipher.init(
+                    mode, key, aes ? new GCMParameterSpec(tagBytes * Byte.SIZE, nonce) : new IvParameterSpec(nonce));
         } catch (GeneralSecurityException e) {
             throw new TlsFatalAlert(AlertDescription.internal_error, e);
         }
