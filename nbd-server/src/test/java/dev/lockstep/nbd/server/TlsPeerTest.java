@@ -99,7 +99,13 @@ class TlsPeerTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"TLS1.3", "TLS1.2"})
+    @ValueSource(
+            strings = {
+                "TLS1.3",
+                "TLS1.2",
+                "TLS1.3:-CIPHER-ALL:+CHACHA20-POLY1305",
+                "TLS1.2:-CIPHER-ALL:+CHACHA20-POLY1305"
+            })
     void a_client_of_gnutls_may_have_a_certificate_with_an_rsa_key(String version) throws Exception {
         Authority authority = Authority.in(directory.resolve("ca"));
         Path mixed = authority.server(directory.resolve("mixed"));
