@@ -19,9 +19,9 @@ import org.jspecify.annotations.Nullable;
 /// An NBD client without reconnect logic. Its thread writes random data to the disk and to a model of it.
 final class DemoClient implements AutoCloseable {
     private static final int WRITES_AWAITED = 64;
-    private static final int WRITE_BYTES_MAX = 128 << 10;
+    private static final int WRITE_BYTES_MAX = 32 << 10;
     private static final int READ_BYTES = 1 << 20;
-    private static final Duration WRITE_INTERVAL = Duration.ofMillis(5);
+    private static final Duration WRITE_INTERVAL = Duration.ofMillis(10);
 
     /// A volume without a primary holds requests indefinitely, and the demo must end.
     private static final Timeouts TIMEOUTS =
