@@ -10,8 +10,8 @@
   <description>Whole-system tests and benchmarks against real peers and real faults.</description>
 
   <properties>
-    <!-- These tests spend much of their time waiting for processes and timeouts. -->
-    <lockstep.parallel>4</lockstep.parallel>
+    <!-- These tests often wait. With more of them, each takes longer, and its guests and heartbeats use more CPU time. -->
+    <lockstep.parallel>3</lockstep.parallel>
     <lockstep.order>dev.lockstep.it.LongestFirst</lockstep.order>
   </properties>
 
