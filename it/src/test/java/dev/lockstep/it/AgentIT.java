@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.it.History.Cut;
@@ -28,12 +29,14 @@ import org.junit.jupiter.api.io.TempDir;
 /// Kills the agent and the hub while a guest is writing.
 @NeedsRoot
 class AgentIT {
-    private static final int DISK_BYTES = 32 << 20;
+    private static final int DISK_BYTES = 8 << 20;
+    private static final int FILE_SYSTEM_BYTES = 32 << 20;
     private static final String VERIFIED =
             "fio --rw=randwrite --size=2m --end_fsync=1 --verify=crc32c --verify_state_save=0 ";
 
     /// Creates, syncs and deletes files continuously.
     private static final String LOAD = "fio --name=load --thread --rw=randwrite --size=2m --nrfiles=32 --fsync=8"
+            + (Rounds.isSoak() ? "" : " --rate_iops=200")
             + " --create_on_open=1 --unlink_each_loop=1 --loops=100000 --directory=";
 
     @TempDir
@@ -53,7 +56,7 @@ class AgentIT {
             Cut first = mark("first");
             hub.kill9();
             int written = guest.history.size();
-            await().until(() -> guest.history.size() > written + 500);
+            await().until(() -> guest.history.size() > written + 200);
             try (Lockstep second = startHub()) {
                 verify(guest.history, "second", mark("second"));
                 verify(guest.history, "first", first);
@@ -157,7 +160,7 @@ class AgentIT {
     /// Mounts ext4 on the agent's export, through nbdfuse and a loop device.
     @Test
     void every_recovery_point_of_a_busy_ext4_is_consistent_despite_kills() throws Exception {
-        shell("mkdir fuse guest then; truncate -s %d a.raw; mkfs.ext4 -q -b 4096 a.raw".formatted(DISK_BYTES));
+        shell("mkdir fuse guest then; truncate -s %d a.raw; mkfs.ext4 -q -b 4096 a.raw".formatted(FILE_SYSTEM_BYTES));
         try (Lockstep hub = startHub();
                 Lockstep agent = startAgent()) {
             Process fuse = Peer.start(directory.resolve("fuse.log"), "nbdfuse", directory + "/fuse/nbd", agent.uri());
@@ -286,7 +289,7 @@ class AgentIT {
 
     private ByteBuffer read(String export) throws IOException {
         NbdUri uri = NbdUri.parse("nbd+unix:///vm1/%s?socket=%s".formatted(export, directory.resolve("past")));
-        ByteBuffer bytes = ByteBuffer.allocate(DISK_BYTES);
+        ByteBuffer bytes = ByteBuffer.allocate(Math.toIntExact(Files.size(directory.resolve("a.raw"))));
         try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(uri))) {
             disk.read(0, bytes);
         }

@@ -10,6 +10,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakSource;
 import dev.lockstep.colo.arbiter.Arbiter;
 import dev.lockstep.colo.arbiter.EtcdArbiter;
 import dev.lockstep.colo.machine.Claim;
@@ -119,7 +120,8 @@ class ArbiterIT {
     }
 
     @ParameterizedTest
-    @EnumSource
+    @EnumSource(names = "INSTALLED")
+    @SoakSource("DEBIAN_13")
     void the_arbiter_authenticates_to_etcd_with_a_certificate_and_a_password(Etcd.Release release) throws Exception {
         etcd.close();
         etcd = Etcd.secured(Files.createDirectory(directory.resolve("secured")), release, 1)

@@ -69,8 +69,8 @@ class BackupIT {
             terminate(Lockstep.launch(output, words(RUN + " --speed 1")), "output", "%");
             assertEquals(List.of("lock", "manifest.json"), repositoryFiles());
             for (String query : List.of("query-jobs", "query-named-block-nodes")) {
-                assertFalse(Lockstep.succeed(words("ctl --monitor unix:@/mon " + query))
-                        .contains("backup-"));
+                assertFalse(
+                        Tool.succeed(words("ctl --monitor unix:@/mon " + query)).contains("backup-"));
             }
             String[] frozen = words(RUN, "--freeze=echo frozen >@/state; sleep 600", "--thaw=echo thawed >@/state");
             terminate(Lockstep.launch(output, frozen), "state", "frozen");
@@ -101,47 +101,34 @@ class BackupIT {
     /// Runs the guide's commands for S3, and then every other subcommand.
     @Test
     void every_command_works_on_s3() throws Exception {
-        Peer.run(new ProcessBuilder(Lockstep.ROOT + "/it/rigs/s3"), Duration.ofMinutes(5))
-                .expectSuccess();
-        int port = Ports.free();
-        Process server = new ProcessBuilder(words(Lockstep.ROOT + "/it/rigs/s3 @ " + port))
-                .redirectErrorStream(true)
-                .redirectOutput(directory.resolve("s3.log").toFile())
-                .start();
         Files.writeString(directory.resolve("keys.psk"), "alice:" + "ab".repeat(32) + "\n");
-        try (Lockstep _ = Lockstep.start(words(NBD))) {
-            await().until(() -> Peer.run(words(
-                                    "curl -sf --noproxy * --cacert @/certs/public.crt https://127.0.0.1:%d/minio/health/cluster"
-                                            .formatted(port)))
-                            .exit()
-                    == 0);
+        try (S3Server server = new S3Server(directory);
+                Tool tool = new Tool(server.environment());
+                Lockstep _ = Lockstep.start(words(NBD))) {
             String script = """
     cd @; set -a; . ./environment; PATH=$0:$PATH LOCKSTEP_NO_BUILD=1 LOCKSTEP_MONITOR=unix:mon
     AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
     %s
     cmp disk.raw from-s3.raw
-    backup() { lockstep backup "$1" --repo s3://backups/vm1 "$2" $3; }
-    disk='nbd+unix:///?socket=nbd'
-    qemu-io -f raw -c 'write -P 1 1M 4k' "$disk"; cp disk.raw second.raw
-    backup run --no-create | grep incremental
-    backup pin 2
-    backup prune --keep-last=1 | grep 'kept 2 of 2'
-    echo 127.0.0.1 backups.s3.test >hosts
-    LOCKSTEP_JAVA_OPTS=-Djdk.net.hosts.file=hosts AWS_S3_ADDRESSING_STYLE=virtual AWS_ENDPOINT_URL=https://s3.test:${AWS_ENDPOINT_URL##*:} \\
-        lockstep backup verify --repo s3://backups/vm1 | grep '2 of disk: ok'
-    qemu-io -f raw -c 'write -z 0 3M' "$disk"
-    backup restore "$disk" 2>&1 | grep 'it contains data. Pass --force'
-    backup restore "$disk" --force; cmp disk.raw second.raw
+    qemu-io -f raw -c 'write -P 1 1M 4k' 'nbd+unix:///?socket=nbd'; cp disk.raw second.raw
     """.formatted(Guide.read("backup").get("# Needs an S3"));
             Peer.run(new ProcessBuilder(words("sh -ec", script, Lockstep.ROOT.toString())), Duration.ofMinutes(5))
                     .expectSuccess();
-            Map<String, String> variables = new HashMap<>();
-            Files.readAllLines(directory.resolve("environment"))
-                    .forEach(line -> variables.put(line.split("=", 2)[0], line.split("=", 2)[1]));
+            assertPrints("incremental", tool.call(onS3("run --no-create --monitor unix:@/mon")));
+            tool.call(onS3("pin 2")).expectSuccess();
+            assertPrints("kept 2 of 2", tool.call(onS3("prune --keep-last=1")));
+            assertPrints("2 of disk: ok", Lockstep.run(withVirtualAddressing(server), onS3("verify")));
+
+            String disk = "nbd+unix:///?socket=" + directory.resolve("nbd");
+            Guest.run(disk, "write -z 0 3M");
+            Peer.Result refused = tool.call(onS3("restore " + disk));
+            assertTrue(refused.errors().contains("it contains data. Pass --force"), refused::toString);
+            tool.call(onS3("restore --force " + disk)).expectSuccess();
+            assertEquals(-1, Files.mismatch(directory.resolve("disk.raw"), directory.resolve("second.raw")));
+
             String address = "127.0.0.1:" + Ports.free();
-            try (Lockstep _ = Lockstep.start(
-                    variables,
-                    words("backup serve --repo s3://backups/vm1 --tls-psk @/keys.psk --listen " + address))) {
+            try (Lockstep _ =
+                    Lockstep.start(server.environment(), onS3("serve --tls-psk @/keys.psk --listen " + address))) {
                 Peer.run(
                                 "nbdcopy",
                                 "nbds://alice@%s/?tls-psk-file=%s/keys.psk".formatted(address, directory),
@@ -149,9 +136,26 @@ class BackupIT {
                         .expectSuccess();
             }
             assertEquals(-1, Files.mismatch(directory.resolve("served.raw"), directory.resolve("second.raw")));
-        } finally {
-            server.destroyForcibly().waitFor();
         }
+    }
+
+    private String[] onS3(String command) {
+        return words("backup " + command + " --repo s3://backups/vm1");
+    }
+
+    /// Returns the variables of a client that has the bucket in the host name, which resolves to the loopback address.
+    private Map<String, String> withVirtualAddressing(S3Server server) throws IOException {
+        Path hosts = Files.writeString(directory.resolve("hosts"), "127.0.0.1 backups.s3.test\n");
+        String options = System.getenv().getOrDefault("LOCKSTEP_JAVA_OPTS", "");
+        Map<String, String> variables = new HashMap<>(server.environment());
+        variables.put("LOCKSTEP_JAVA_OPTS", options + " -Djdk.net.hosts.file=" + hosts);
+        variables.put("AWS_S3_ADDRESSING_STYLE", "virtual");
+        variables.computeIfPresent("AWS_ENDPOINT_URL", (_, url) -> url.replace("127.0.0.1", "s3.test"));
+        return variables;
+    }
+
+    private static void assertPrints(String text, Peer.Result result) {
+        assertTrue(result.expectSuccess().output().contains(text), result::toString);
     }
 
     @Test

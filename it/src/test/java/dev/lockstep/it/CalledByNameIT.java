@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import java.io.File;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -146,6 +147,10 @@ class CalledByNameIT {
                     "kill -HUP $!",
                     "kill -PIPE $!; kill -USR1 $!; qemu-img info nbd+unix:///?socket=$PWD/s | grep virtual;"
                             + " kill $!")) {
+                // nohup changes only how SIGHUP is handled.
+                if (!start.isEmpty() && !signals.contains("-HUP") && !Rounds.isSoak()) {
+                    continue;
+                }
                 String script = start
                         + "qemu-nbd -t -f raw -k $PWD/s d.raw >/dev/null 2>&1 &"
                         + " until [ -S s ]; do sleep 0.1; done; sleep 0.2; "

@@ -40,6 +40,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -51,14 +52,15 @@ class ClusterBackupIT {
     @TempDir
     Path directory;
 
-    private Map<String, String> environment = Map.of();
+    /// Runs the commands of a test that needs the settings of an S3 server.
+    private @Nullable Tool s3Client;
 
     /// Runs `lockstep backup` on a host. `@` stands for the test's directory.
-    private Peer.Result backup(TestCluster cluster, String host, String arguments) {
+    private Peer.Result backup(TestCluster cluster, String host, String arguments) throws IOException {
         String line = "backup %s --monitor %s"
                 .formatted(arguments, cluster.config(host).control());
         String[] words = line.replace("@", directory.toString()).split(" +");
-        return environment.isEmpty() ? Tool.run(words) : Lockstep.run(environment, words);
+        return s3Client == null ? Tool.run(words) : s3Client.call(words);
     }
 
     private static void assertFails(Peer.Result result, String cause) {
@@ -77,8 +79,10 @@ class ClusterBackupIT {
     void backups_on_s3_stay_incremental_through_a_lost_host_and_restore_on_a_new_cluster() throws Exception {
         Files.writeString(directory.resolve("key"), KEY);
         String repo = "--repo s3://backups/site --key-file @/key";
-        try (S3Server server = new S3Server(Files.createDirectory(directory.resolve("s3")))) {
-            environment = server.environment();
+        try (S3Server server = new S3Server(Files.createDirectory(directory.resolve("s3")));
+                Tool tool = new Tool(server.environment())) {
+            s3Client = tool;
+            Map<String, String> environment = server.environment();
             Location vm1 = Location.parse("s3://backups/site/volumes/vm1", S3Settings.fromEnvironment(environment));
             try (TestCluster old =
                     new TestCluster(Files.createDirectory(directory.resolve("old")), "alpha", "bravo", "charlie")) {

@@ -77,7 +77,9 @@ class ClusterCommandsIT {
     @Test
     @Timeout(value = 10, unit = TimeUnit.MINUTES)
     void a_reinstalled_host_gets_a_new_etcd_member_and_no_removal_breaks_the_majority() throws Exception {
-        setUp();
+        String invitation = joinCommand(setUp("alpha", initCommand()));
+        start("alpha");
+        joinOtherHosts(invitation);
         join("delta");
         awaitHosts(List.of("alpha", "bravo", "charlie", "delta"));
         assertRejected("has all its 3 members", setUp("delta", "add-etcd"));
@@ -108,9 +110,13 @@ class ClusterCommandsIT {
         assertEquals(List.of(), files("alpha"));
     }
 
-    private void setUp() throws IOException {
-        String init = "init --name alpha --etcd-hosts "
+    private String initCommand() {
+        return "init --name alpha --etcd-hosts "
                 + HOSTS.stream().map(host -> address(host) + ":" + ETCD_PORT).collect(Collectors.joining(","));
+    }
+
+    private void setUp() throws IOException {
+        String init = initCommand();
         // A killed run may have left a key and an unfinished configuration.
         Files.createDirectories(directory.resolve("alpha"));
         Files.writeString(directory.resolve("alpha/cluster.psk"), "qemu:12");
@@ -125,6 +131,10 @@ class ClusterCommandsIT {
         assertRejected("rejected the key", setUp("bravo", wrongKey + " --name bravo --address " + address("bravo")));
         assertRejected("is named 'alpha'", setUp("bravo", join + " --name alpha --address " + address("bravo")));
         assertEquals(List.of(), files("bravo"));
+        joinOtherHosts(join);
+    }
+
+    private void joinOtherHosts(String join) throws IOException {
         for (String host : List.of("bravo", "charlie")) {
             setUp(host, "%s --name %s --address %s".formatted(join, host, address(host)))
                     .expectSuccess();

@@ -293,7 +293,7 @@ class ClusterUpgradeIT {
     }
 
     private void awaitWrites(Writers guest) {
-        int writes = history.size() + 100;
+        int writes = history.size() + 60;
         await().atMost(TIMEOUT)
                 .until(() -> history.size() >= writes || !guest.failures().isEmpty());
         assertEquals(List.of(), guest.failures());

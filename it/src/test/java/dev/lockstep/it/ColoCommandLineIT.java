@@ -187,7 +187,7 @@ class ColoCommandLineIT {
         assertEquals(0, primary.terminate(), primary::errors);
         Pair.awaitState(pair.secondaryMonitor(), "waiting");
         assertTrue(pair.secondaryStatus().get("inSync").asBoolean());
-        String text = Lockstep.succeed("colo", "status", "--monitor", pair.secondaryMonitor());
+        String text = Tool.succeed("colo", "status", "--monitor", pair.secondaryMonitor());
         assertTrue(text.contains("in sync     at the last clean stop; unknown until the peer connects"), text);
     }
 
@@ -269,7 +269,7 @@ class ColoCommandLineIT {
         try (Pair next = new Pair(Files.createDirectory(directory.resolve("next")), SIZE)) {
             assertFalse(held.waitFor(1, TimeUnit.SECONDS), "the write was not held");
             next.startSecondary();
-            Lockstep.succeed(
+            Tool.succeed(
                     "colo",
                     "resync",
                     "--secondary",
@@ -281,7 +281,7 @@ class ColoCommandLineIT {
             assertTrue(held.waitFor(1, TimeUnit.MINUTES));
             assertEquals(0, held.exitValue());
             Pair.awaitState(pair.primaryMonitor(), "running");
-            Lockstep.succeed("colo", "checkpoint", "--monitor", pair.primaryMonitor());
+            Tool.succeed("colo", "checkpoint", "--monitor", pair.primaryMonitor());
             assertEquals(-1, Files.mismatch(pair.primaryDisk, next.secondaryDisk));
             Guest.run(primary.uri(), "read -P 2 0 4k");
         } finally {
@@ -355,7 +355,8 @@ class ColoCommandLineIT {
     }
 
     private static void assertRefused(String reason, String... command) {
-        Peer.Result result = Lockstep.run(command);
+        boolean server = List.of("primary", "secondary").contains(command[1]);
+        Peer.Result result = server ? Lockstep.run(command) : Tool.run(command);
         String printed = result.expectErrorLine();
         assertTrue(printed.contains(reason), printed);
         assertEquals("", result.output());

@@ -115,7 +115,10 @@ class CopyIT {
     @Test
     void an_invalid_option_leaves_the_destination_unchanged() throws IOException {
         Path existing = Files.writeString(directory.resolve("precious.raw"), "precious");
-        assertRefused("not an open file", "--progress=99", source.toString(), existing.toString());
+        // A reused JVM may have this descriptor open.
+        String refusal = Lockstep.run(command("--progress=99", source.toString(), existing.toString()))
+                .expectErrorLine();
+        assertTrue(refusal.contains("not an open file"), refusal);
         assertEquals("precious", Files.readString(existing));
     }
 
@@ -230,11 +233,11 @@ class CopyIT {
     }
 
     private static void copy(String... arguments) {
-        Lockstep.succeed(command(arguments));
+        Tool.succeed(command(arguments));
     }
 
     private static void assertRefused(String words, String... arguments) {
-        String logFile = Lockstep.run(command(arguments)).expectErrorLine();
+        String logFile = Tool.run(command(arguments)).expectErrorLine();
         assertTrue(logFile.contains(words), logFile);
     }
 

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -50,6 +51,7 @@ class FullDiskIT {
     }
 
     @Test
+    @SoakOnly
     void full_buffers_fail_the_secondary_but_not_the_guest() {
         Lockstep secondary = pair.startSecondary("--buffers", small.toString());
         Lockstep primary = pair.startPrimary("--sync", "none");
@@ -138,6 +140,7 @@ class FullDiskIT {
     }
 
     @Test
+    @SoakOnly
     void a_primary_on_a_full_file_system_continues_degraded_after_losing_its_secondary() {
         pair.startSecondary();
         Lockstep primary = pair.startPrimary(

@@ -101,15 +101,14 @@ class GroupIT {
         assertEquals(0, secondary.terminate());
 
         for (String node : List.of("p", "s")) {
-            Lockstep.succeed(
+            Tool.succeed(
                     "img",
                     "resize",
                     "-f",
                     "raw",
                     directory.resolve(node + "0.raw").toString(),
                     "16M");
-            Lockstep.succeed(
-                    "img", "resize", directory.resolve(node + "1.qcow2").toString(), "40M");
+            Tool.succeed("img", "resize", directory.resolve(node + "1.qcow2").toString(), "40M");
         }
         List<Long> longer = List.of(16L << 20, 40L << 20, SIZES.getLast());
         Lockstep _ = startSecondary(far, durable);

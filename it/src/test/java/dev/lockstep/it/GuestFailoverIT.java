@@ -7,7 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Ports;
-import dev.lockstep.block.Rounds;
+import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -89,6 +89,7 @@ class GuestFailoverIT {
     }
 
     @Test
+    @SoakOnly
     void the_kernel_client_keeps_its_disk_through_switchovers_and_a_failover() throws IOException {
         int port = Ports.free();
         Node a = new Node("a", "127.0.0.1:" + port);
@@ -99,10 +100,8 @@ class GuestFailoverIT {
         startWriters(guest, "/dev/nbd0");
 
         switchOver(guest, a, b);
-        if (Rounds.isSoak()) {
-            switchOver(guest, b, a);
-            switchOver(guest, a, b);
-        }
+        switchOver(guest, b, a);
+        switchOver(guest, a, b);
         failOver(guest, b, a);
 
         verifyFiles(guest, "/dev/nbd0");

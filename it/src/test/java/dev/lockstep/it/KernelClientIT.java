@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.SoakOnly;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.net.URI;
@@ -59,12 +60,12 @@ class KernelClientIT {
         guest.run("mkfs.ext4 -q /dev/nbd0");
         guest.run("mount -t ext4 /dev/nbd0 /mnt");
         guest.run("dd if=/dev/urandom of=/mnt/kept bs=1M count=4 conv=fsync");
-        guest.run("dd if=/dev/urandom of=/mnt/gone bs=1M count=24 conv=fsync");
+        guest.run("cat /mnt/kept /mnt/kept /mnt/kept >/mnt/gone; sync");
         String sum = guest.run("sha256sum </mnt/kept");
         long before = allocated();
         guest.run("rm /mnt/gone; sync; fstrim /mnt");
         long after = allocated();
-        assertTrue(before - after > 20 << 20, () -> "trim gave back " + (before - after));
+        assertTrue(before - after > 10 << 20, () -> "trim gave back " + (before - after));
         guest.run("dd if=/dev/zero of=/mnt/direct bs=64k count=64 oflag=direct conv=fsync");
         guest.run("umount /mnt; blockdev --flushbufs /dev/nbd0; e2fsck -fn /dev/nbd0");
         guest.run("nbd-client -d /dev/nbd0");
@@ -73,6 +74,7 @@ class KernelClientIT {
     }
 
     @Test
+    @SoakOnly
     void the_guest_continues_after_the_server_is_killed_or_stopped_and_restarted() throws IOException {
         guest.run("nbd-attach connect %s %d disk 2 60".formatted(HOST, port()));
         guest.run("mkfs.ext4 -q /dev/nbd0");

@@ -42,11 +42,12 @@ class LuksIT {
     void lockstep_and_qemu_read_each_others_writes(String maker, String format, String options) throws IOException {
         long seed = Seeds.get();
         Random random = new Random(seed);
-        byte[] disk = new byte[DISK_BYTES];
+        // The cases with the default cipher cover the larger offsets.
+        byte[] disk = new byte[options.contains("cipher-alg") ? 1 << 20 : DISK_BYTES];
         random.nextBytes(disk);
         Path base = directory.resolve("base.raw");
         Files.write(base, disk);
-        String size = String.valueOf(DISK_BYTES);
+        String size = String.valueOf(disk.length);
         boolean backed = format.equals("qcow2");
         List<String> create = new ArrayList<>(List.of("create", "--object", SECRET));
         create.addAll(List.of("-q", "-f", format, "-o", options));

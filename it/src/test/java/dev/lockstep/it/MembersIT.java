@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.it.FlushingGuest.Connection;
 import java.io.IOException;
 import java.io.RandomAccessFile;
@@ -226,6 +227,7 @@ class MembersIT {
 
     @Test
     @Order(2)
+    @SoakOnly
     void a_member_that_reaches_all_but_the_primary_is_dropped() throws Exception {
         MemberHost before = primary;
         MemberHost victim = secondary(1);
@@ -263,6 +265,7 @@ class MembersIT {
 
     @Test
     @Order(5)
+    @SoakOnly
     void writes_wait_when_the_primary_loses_power_while_a_member_is_away() throws Exception {
         MemberHost victim = primary;
         MemberHost away = secondary(0);

@@ -61,7 +61,7 @@ class PairRestartIT {
         }
         for (int round = 0; round < ROUNDS; round++) {
             try (Writers _ = new Writers(node("a").uri(), random, history, WRITTEN)) {
-                int writes = history.size() + random.nextInt(2000);
+                int writes = history.size() + random.nextInt(Rounds.isSoak() ? 2000 : 400);
                 await().atMost(TIMEOUT).until(() -> history.size() >= writes);
                 kill(VICTIMS.get(round % VICTIMS.size()));
             }

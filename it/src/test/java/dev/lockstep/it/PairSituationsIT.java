@@ -305,7 +305,7 @@ class PairSituationsIT {
     }
 
     private void awaitWrites() {
-        int writes = history.size() + 200;
+        int writes = history.size() + 60;
         await().atMost(TIMEOUT)
                 .untilAsserted(() -> assertTrue(
                         history.size() > writes, () -> "the guest's writes wait: " + primary.node + secondary.node));

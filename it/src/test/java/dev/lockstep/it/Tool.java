@@ -17,13 +17,14 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Deque;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.ConcurrentLinkedDeque;
 
 /// Runs short `lockstep` commands, such as `img` and `io`, in JVMs that are reused, because start-up is most of their
-/// cost. Thread-safe: each JVM runs one command at a time, and exits with the test JVM.
+/// cost. The static methods are thread-safe: each JVM runs one command at a time, and exits with the test JVM.
 ///
-/// Use [Lockstep] for servers, and to test the launcher, signals, standard input or the environment.
-final class Tool {
+/// Use [Lockstep] for servers, and to test the launcher, signals or standard input.
+final class Tool implements AutoCloseable {
     private static final ObjectMapper JSON = new ObjectMapper();
     private static final Deque<Tool> IDLE = new ConcurrentLinkedDeque<>();
 
@@ -35,7 +36,8 @@ final class Tool {
 
     private record Request(String directory, List<String> arguments) {}
 
-    private Tool() throws IOException {
+    /// Starts a JVM with additional environment variables, for the commands of one thread. The caller closes it.
+    Tool(Map<String, String> environment) throws IOException {
         output = Files.createTempFile("lockstep", ".out");
         output.toFile().deleteOnExit();
         Path build = Lockstep.ROOT.resolve("cli/target");
@@ -54,6 +56,7 @@ final class Tool {
         command.add(Worker.class.getName());
         ProcessBuilder builder = new ProcessBuilder(command);
         builder.environment().put("LC_ALL", "C.UTF-8");
+        builder.environment().putAll(environment);
         process = builder.redirectOutput(ProcessBuilder.Redirect.appendTo(output.toFile()))
                 .start();
     }
@@ -72,7 +75,7 @@ final class Tool {
     static Peer.Result runIn(Path workDirectory, String... arguments) {
         try {
             Tool idle = IDLE.pollFirst();
-            Tool tool = idle == null ? new Tool() : idle;
+            Tool tool = idle == null ? new Tool(Map.of()) : idle;
             Peer.Result result =
                     tool.execute(new Request(workDirectory.toAbsolutePath().toString(), List.of(arguments)));
             IDLE.addFirst(tool);
@@ -80,6 +83,16 @@ final class Tool {
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
+    }
+
+    /// Runs a command to completion in this instance's JVM.
+    Peer.Result call(String... arguments) throws IOException {
+        return execute(new Request(Path.of("").toAbsolutePath().toString(), List.of(arguments)));
+    }
+
+    @Override
+    public void close() {
+        Process _ = process.destroyForcibly().onExit().join();
     }
 
     private Peer.Result execute(Request request) throws IOException {

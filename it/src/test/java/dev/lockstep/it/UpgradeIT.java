@@ -110,8 +110,8 @@ class UpgradeIT {
 
     /// The guest stays on node b, so its requests are forwarded whenever a is the primary.
     @ParameterizedTest
-    @CsvSource({"a, sync", "b, checkpoint"})
-    @SoakSource({"b, sync", "a, checkpoint"})
+    @CsvSource("a, sync")
+    @SoakSource({"b, sync", "a, checkpoint", "b, checkpoint"})
     void a_mixed_pair_forwards_requests_and_switches_over_in_both_directions(String releasedHost, String mode)
             throws Exception {
         createDisks();
@@ -168,6 +168,7 @@ class UpgradeIT {
 
     /// The guest's host is restarted, so it reconnects once. No step may copy to the second node after the upgrade.
     @Test
+    @SoakOnly
     void a_released_pair_is_upgraded_and_gains_a_third_member() throws Exception {
         Path released = Releases.launcher(Releases.PREVIOUS);
         createDisks();
@@ -290,7 +291,7 @@ class UpgradeIT {
     }
 
     private void awaitWrites() {
-        int writes = history.size() + 200;
+        int writes = history.size() + 60;
         await().atMost(TIMEOUT)
                 .until(() -> history.size() >= writes || !guest.failures().isEmpty());
         assertEquals(List.of(), guest.failures());

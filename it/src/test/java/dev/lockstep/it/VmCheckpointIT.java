@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.colo.machine.Order.Supervise;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.colo.vm.Supervisor;
@@ -69,6 +70,7 @@ class VmCheckpointIT {
     }
 
     /// Tests the test: the disks commit when the guests have stopped, and not when the memory has arrived.
+    @SoakOnly
     @Test
     void a_commit_before_the_memory_has_arrived_is_detected() throws Exception {
         try (VmHost a = new VmHost(directory, "a");
@@ -104,8 +106,7 @@ class VmCheckpointIT {
         secondary.configure(primary, OPTIONS);
         primary.start(VmRig.linuxGuest());
         // The guest boots faster without checkpoints.
-        Lockstep.succeed(
-                "vm", "failover", "--force", "--config", primary.config().toString());
+        Tool.succeed("vm", "failover", "--force", "--config", primary.config().toString());
         try (LinuxGuestConsole console = new LinuxGuestConsole(primary.console())) {
             console.awaitOverwriting();
         }

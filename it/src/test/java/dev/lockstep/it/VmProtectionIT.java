@@ -69,7 +69,7 @@ class VmProtectionIT {
         List<String> words = new ArrayList<>(List.of("vm"));
         words.addAll(List.of(command));
         words.addAll(List.of("--config", a.config().toString()));
-        return Lockstep.succeed(words.toArray(String[]::new));
+        return Tool.succeed(words.toArray(String[]::new));
     }
 
     /// The empty memory is about 1 MB in the stream, which the primary has sent long before it has arrived.
@@ -118,8 +118,7 @@ class VmProtectionIT {
         assertTrue(vm("status").contains("the protection is turned off"));
         assertFalse(b.status().hasNonNull("pid"));
         assertEquals("running", a.execute("colo-status").path("state").asText());
-        Peer.Result refused =
-                Lockstep.run("vm", "protect", "--config", b.config().toString());
+        Peer.Result refused = Tool.run("vm", "protect", "--config", b.config().toString());
         assertEquals(1, refused.exit());
         assertTrue(refused.errors().contains("run the command on the primary"), refused::errors);
         vm("protect");

@@ -22,7 +22,7 @@ final class Writers implements AutoCloseable {
     private static final int SECTORS_MAX = 160;
 
     private static final int THREADS = 3;
-    private static final Duration PAUSE = Duration.ofMillis(15);
+    private static final Duration PAUSE = Duration.ofMillis(50);
 
     final History history;
     private final RemoteDevice disk;

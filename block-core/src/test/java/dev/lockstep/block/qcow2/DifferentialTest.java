@@ -44,7 +44,7 @@ class DifferentialTest {
     @Test
     void random_operations_on_random_images_match_qemu_io() throws Exception {
         Random seeds = new Random(Seeds.next("DifferentialTest"));
-        IntPredicate more = Rounds.atLeast(12);
+        IntPredicate more = Rounds.atLeast(Rounds.isSoak() ? 12 : 6);
         int rounds = 0;
         for (; more.test(rounds); rounds++) {
             long seed = seeds.nextLong();

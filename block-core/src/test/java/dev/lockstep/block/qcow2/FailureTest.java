@@ -133,6 +133,11 @@ class FailureTest {
         for (Repair repair : Rounds.sample(List.of(Repair.ALL, Repair.LEAKS), 2)) {
             int unreadable = 0;
             for (int at = CLUSTER; at < image.length; at += CLUSTER) {
+                // Most of the file is padding, which refers to no cluster.
+                boolean empty = Arrays.equals(image, at, at + CLUSTER, new byte[CLUSTER], 0, CLUSTER);
+                if (empty && (at / CLUSTER) % Rounds.stride(64) != 0) {
+                    continue;
+                }
                 RecordingDevice file = new RecordingDevice(image);
                 FaultDevice faults = new FaultDevice(new Gate(file));
                 FaultDevice.Rule rule =
