@@ -24,13 +24,12 @@ public final class Json {
     /// The deepest nesting that is parsed. Replies nest one level for each image of a backing chain.
     static final int NESTING_MAX = 1024 + 64;
 
-    private static final int BUFFER_SETS_MAX = 8;
-
     /// Initialized lazily: a mapper takes 30 ms to create, and building a tree does not need one.
     private static final class Mapper {
         static final JsonMapper MAPPER = JsonMapper.builder(new JsonFactoryBuilder()
                         // By default, each virtual thread would allocate and keep its own buffers.
-                        .recyclerPool(JsonRecyclerPools.newBoundedPool(BUFFER_SETS_MAX))
+                        // This pool takes no lock, and has a set for each thread that parses at the same time.
+                        .recyclerPool(JsonRecyclerPools.newConcurrentDequePool())
                         .streamReadConstraints(StreamReadConstraints.builder()
                                 .maxNestingDepth(NESTING_MAX)
                                 .build())
