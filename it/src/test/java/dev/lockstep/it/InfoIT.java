@@ -168,7 +168,7 @@ class InfoIT {
         String reported = Peer.run(
                         "/bin/bash",
                         "-c",
-                        "LOCKSTEP_NO_BUILD=1 \"$1\" info --map -- [ nbdkit sparse-random 64G runlength=1M ] | head -2",
+                        "LOCKSTEP_NO_BUILD=1 \"$1\" info --map -- [ nbdkit sparse-random 1T ] | head -2",
                         "bash",
                         Lockstep.ROOT.resolve("lockstep").toString())
                 .expectSuccess()
