@@ -32,7 +32,7 @@ public final class Host {
             Process process = start(output, command);
             if (!process.waitFor(LIMIT_SECONDS, TimeUnit.SECONDS)) {
                 process.destroyForcibly();
-                throw new AssertionError(List.of(command) + " did not end");
+                throw TimeLimits.exceeded(List.of(command) + " did not end");
             }
             return new Outcome(process.exitValue(), Files.readString(output));
         } finally {

@@ -61,7 +61,8 @@ class MirrorTest extends WrittenDisk {
                         .asBoolean());
         guest.stop();
         awaitJobs("ready");
-        await().atMost(TIMEOUT).until(() -> Arrays.equals(expected, Files.readAllBytes(directory.resolve("target"))));
+        await().atMost(TIMEOUT)
+                .untilAsserted(() -> assertArrayEquals(expected, Files.readAllBytes(directory.resolve("target"))));
         run("job-pause", "{'id': 'disk'}");
         awaitJobs("standby");
         write(0);

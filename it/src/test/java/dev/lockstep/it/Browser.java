@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.TimeLimits;
 import dev.lockstep.qmp.Json;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -16,7 +17,6 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Base64;
 import java.util.List;
-import java.util.Objects;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -110,8 +110,12 @@ final class Browser implements AutoCloseable {
         }
         socket.sendText(Json.text(request.set("params", parameters)), true).get();
         while (true) {
-            JsonNode reply = Json.parse(Objects.requireNonNull(
-                    received.poll(TIMEOUT.toSeconds(), TimeUnit.SECONDS), "no reply to " + method));
+            String text = received.poll(TIMEOUT.toSeconds(), TimeUnit.SECONDS);
+            if (text == null) {
+                String message = "no reply to " + method;
+                throw socket.isInputClosed() ? new AssertionError(message) : TimeLimits.exceeded(message);
+            }
+            JsonNode reply = Json.parse(text);
             if (reply.path("method").asText().equals("Runtime.exceptionThrown")) {
                 exceptions.add(reply.toString());
             } else if (reply.path("id").asInt() == lastId) {

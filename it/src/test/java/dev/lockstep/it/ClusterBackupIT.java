@@ -85,7 +85,7 @@ class ClusterBackupIT {
             Map<String, String> environment = server.environment();
             Location vm1 = Location.parse("s3://backups/site/volumes/vm1", S3Settings.fromEnvironment(environment));
             try (TestCluster old =
-                    new TestCluster(Files.createDirectory(directory.resolve("old")), "alpha", "bravo", "charlie")) {
+                    TestCluster.withFastFailover(Files.createDirectory(directory.resolve("old")), "alpha", "bravo", "charlie")) {
                 backup(old, "alpha", "schedule set --all --every 300d --keep-last 5 " + repo)
                         .expectSuccess();
                 old.join(old.configure("delta", 0, "key", old.etcd.arbiterOptions()));
@@ -118,7 +118,7 @@ class ClusterBackupIT {
             }
 
             try (TestCluster fresh =
-                    new TestCluster(Files.createDirectory(directory.resolve("new")), "echo", "foxtrot")) {
+                    TestCluster.withFastFailover(Files.createDirectory(directory.resolve("new")), "echo", "foxtrot")) {
                 TestSnapshots echo = TestSnapshots.on(fresh, "echo");
                 assertFails(backup(fresh, "echo", "restore --volume vm2 " + repo), "has no backup of it");
                 backup(fresh, "echo", "restore --volume vm1 " + repo).expectSuccess();

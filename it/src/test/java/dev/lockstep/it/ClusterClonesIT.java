@@ -81,7 +81,7 @@ class ClusterClonesIT {
 
     @Test
     void a_clone_waits_for_its_snapshot_through_crashes_and_a_lost_map() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "delta");
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "delta");
                 ExecutorService background = Executors.newVirtualThreadPerTaskExecutor()) {
             TestSnapshots delta = TestSnapshots.on(cluster, "delta");
             VolumeStatus _ = delta.client().create("base", 4L * MIB, 1);

@@ -34,7 +34,7 @@ class ClusterDamageIT {
 
     @Test
     void a_primary_that_a_crash_has_emptied_is_named_and_rebuilt_although_it_starts_first() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             VolumeStatus volume = cluster.on("a").create("vm1", SIZE, 3);
             String primary = Objects.requireNonNull(volume.primary());
             try (RemoteDevice disk = cluster.open(primary, "vm1")) {
@@ -58,7 +58,7 @@ class ClusterDamageIT {
 
     @Test
     void a_client_does_not_notice_a_truncation_unless_the_replica_is_the_only_one() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             VolumeStatus volume = cluster.on("a").create("vm1", SIZE, 3);
             String primary = Objects.requireNonNull(volume.primary());
             try (RemoteDevice disk = cluster.open(primary, "vm1")) {

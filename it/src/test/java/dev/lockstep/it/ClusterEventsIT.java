@@ -38,7 +38,7 @@ class ClusterEventsIT {
     @Test
     @Timeout(300)
     void the_events_of_all_hosts_are_listed_and_survive_restarts() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, HOSTS.toArray(String[]::new))) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, HOSTS.toArray(String[]::new))) {
             VolumeStatus created = cluster.on("a").create("vm1", SIZE, 3);
             String lost = Objects.requireNonNull(created.primary());
             String spare = HOSTS.stream()

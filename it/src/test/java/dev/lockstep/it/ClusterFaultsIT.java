@@ -40,7 +40,7 @@ class ClusterFaultsIT {
 
     @Test
     void a_damaged_replica_is_rebuilt_and_a_pool_that_cannot_be_written_fails_a_create() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             VolumeStatus created = cluster.on("a").create("vm1", SIZE, 2);
             cluster.stop("b");
             for (String slot : List.of("state.0", "state.1")) {
@@ -71,7 +71,7 @@ class ClusterFaultsIT {
         Path pool = Files.createDirectory(directory.resolve("pool-a"));
         Peer.run("mount", "-t", "tmpfs", "-o", "size=20m", "lockstep-test", pool.toString())
                 .expectSuccess();
-        try (TestCluster cluster = new TestCluster(directory, "a")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a")) {
             VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
             try (RemoteDevice disk = cluster.open("a", "vm1")) {
                 write(disk, 1);
@@ -100,7 +100,7 @@ class ClusterFaultsIT {
         String image = directory.resolve("pool.ext4").toString();
         Peer.run("mkfs.ext4", "-q", image, "64M").expectSuccess();
         Peer.run("mount", "-o", "loop,errors=remount-ro", image, pool).expectSuccess();
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             cluster.awaitHealthy("a");
             Path device = Path.of(Files.getFileStore(Path.of(pool)).name()).getFileName();
             Files.writeString(Path.of("/sys/fs/ext4").resolve(device).resolve("trigger_fs_error"), "test");
@@ -114,7 +114,7 @@ class ClusterFaultsIT {
 
     @Test
     void a_missing_pool_is_reported_and_a_new_one_is_filled() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 2);
             try (RemoteDevice disk = cluster.open("a", "vm1")) {
                 write(disk, 1);
@@ -141,7 +141,7 @@ class ClusterFaultsIT {
 
     @Test
     void volumes_are_served_without_etcd_also_by_a_host_that_restarts() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             VolumeStatus created = cluster.on("a").create("vm1", SIZE, 2);
             String other = Stream.of("a", "b", "c")
                     .filter(host -> !members(created).contains(host))
@@ -156,7 +156,7 @@ class ClusterFaultsIT {
             await().during(Duration.ofMillis(2200))
                     .atMost(Duration.ofMinutes(1))
                     .pollInterval(Duration.ofMillis(700))
-                    .until(() -> revision(cluster) == revision);
+                    .untilAsserted(() -> assertEquals(revision, revision(cluster)));
 
             cluster.etcd.close();
             for (String host : List.of(other, secondary)) {
@@ -184,7 +184,7 @@ class ClusterFaultsIT {
 
     @Test
     void an_older_or_empty_etcd_deletes_nothing_and_is_recovered() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             Path snapshot = directory.resolve("snapshot");
             // The snapshot has the first volume as an unfinished import, and lacks the second.
             VolumeStatus _ =
@@ -230,7 +230,7 @@ class ClusterFaultsIT {
 
     @Test
     void an_older_catalog_that_has_been_changed_deletes_nothing_and_is_merged() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a")) {
             // Without capacity, b receives no replica.
             cluster.join(cluster.configure("b", 1, "key", cluster.etcd.arbiterOptions()));
             Path snapshot = directory.resolve("snapshot");
@@ -262,7 +262,7 @@ class ClusterFaultsIT {
 
     @Test
     void a_pool_that_hangs_at_the_start_keeps_its_catalog_and_a_new_pool_receives_one() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a")) {
             VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
             try (RemoteDevice disk = cluster.open("a", "vm1")) {
                 write(disk, 1);
@@ -316,7 +316,7 @@ class ClusterFaultsIT {
         String image = directory.resolve("fs").toString();
         Peer.run("mkfs.ext4", "-q", image, "128M").expectSuccess();
         Peer.run("mount", "-o", "loop", image, pool).expectSuccess();
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             List<String> volumes = List.of("vm1", "vm2", "vm3", "vm4");
             for (String volume : volumes) {
                 VolumeStatus _ = cluster.on("a").create(volume, SIZE, 2);

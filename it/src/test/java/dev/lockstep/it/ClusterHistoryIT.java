@@ -46,7 +46,7 @@ class ClusterHistoryIT {
 
     @BeforeAll
     void start(@TempDir Path directory) throws Exception {
-        cluster = new TestCluster(directory, HOSTS.toArray(String[]::new));
+        cluster = TestCluster.withFastFailover(directory, HOSTS.toArray(String[]::new));
         TestSettings.scrubInterval(cluster.on("a"), 0);
     }
 

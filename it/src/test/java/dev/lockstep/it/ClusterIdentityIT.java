@@ -39,7 +39,7 @@ class ClusterIdentityIT {
 
     @Test
     void a_deleted_volume_that_still_runs_cannot_reach_a_new_one_with_its_name() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "b");
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "b");
                 Link link = new Link(cluster.etcd.port())) {
             cluster.join(cluster.configure(
                     "a", 0, "key", ArbiterOptions.parse("etcd://127.0.0.1:" + link.port(), null, null, null)));
@@ -108,7 +108,7 @@ class ClusterIdentityIT {
 
     @Test
     void unknown_fields_survive_and_a_newer_format_is_rejected() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a")) {
             VolumeStatus _ = cluster.on("a").create("vm1", SIZE, 1);
             String key = "lockstep/cluster/catalog/settings";
             String settings = cluster.etcd

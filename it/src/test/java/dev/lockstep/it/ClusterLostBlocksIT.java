@@ -72,7 +72,7 @@ class ClusterLostBlocksIT {
 
     @Test
     void lost_blocks_return_from_a_replaced_host_a_snapshot_and_an_image() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             VolumeStatus volume = cluster.on("a").create("vm1", SIZE, 2);
             try (RemoteDevice disk = cluster.open("a", "vm1")) {
                 for (int block = 1; block <= 4; block++) {
@@ -240,10 +240,10 @@ class ClusterLostBlocksIT {
         cluster.awaitAttention("a", "the drive of host %s keeps failing".formatted(host));
         // No client has read the last of the damaged blocks.
         Path image = cluster.pool(host).resolve("vm1@" + volume.id()).resolve("disk.raw");
-        await().atMost(Duration.ofSeconds(90)).until(() -> {
+        await().atMost(Duration.ofSeconds(90)).untilAsserted(() -> {
             try (var file = new RandomAccessFile(image.toFile(), "r")) {
                 file.seek(100 * BLOCK);
-                return file.readInt() == 0;
+                assertEquals(0, file.readInt());
             }
         });
         lockstep(cluster, "cluster resume " + host);

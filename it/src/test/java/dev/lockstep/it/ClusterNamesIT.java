@@ -48,7 +48,7 @@ class ClusterNamesIT {
 
     @Test
     void a_volume_is_moved_failed_over_cloned_and_restored() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, HOSTS.toArray(String[]::new))) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, HOSTS.toArray(String[]::new))) {
             VolumeStatus created = cluster.on(HOSTS.getFirst()).create(VOLUME, SIZE, 3);
             String spare = HOSTS.stream()
                     .filter(it -> !members(created).contains(it))

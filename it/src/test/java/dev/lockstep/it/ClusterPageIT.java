@@ -120,7 +120,7 @@ class ClusterPageIT {
     void the_page_the_commands_and_the_metrics_show_the_clients_of_all_hosts_and_one_problem_for_a_lost_host()
             throws Exception {
         try (Browser browser = new Browser(directory);
-                TestCluster cluster = new TestCluster(directory, "alpha", "bravo", "charlie");
+                TestCluster cluster = TestCluster.withFastFailover(directory, "alpha", "bravo", "charlie");
                 MetricsServer http = serve(cluster.monitor("alpha")::execute)) {
             ClusterClient alpha = cluster.on("alpha");
             for (String volume : List.of("db", "logs", "web-root")) {
@@ -323,7 +323,7 @@ class ClusterPageIT {
     void the_pictures_show_a_cluster_that_has_lost_a_host_under_load() throws Exception {
         Path pictures = Boolean.getBoolean("lockstep.write") ? Lockstep.ROOT.resolve("docs") : TARGET;
         try (Browser browser = new Browser(directory);
-                TestCluster cluster = new TestCluster(directory);
+                TestCluster cluster = TestCluster.withFastFailover(directory);
                 Load load = new Load()) {
             for (String host : List.of("alpha", "bravo", "charlie", "delta")) {
                 cluster.join(cluster.configure(host, 500 * GIB, "key", cluster.etcd.arbiterOptions()));

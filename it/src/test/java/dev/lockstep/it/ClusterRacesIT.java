@@ -85,7 +85,7 @@ class ClusterRacesIT {
     @Test
     void commands_do_not_decide_on_stale_leases() throws Exception {
         AtomicBoolean deaf = new AtomicBoolean();
-        try (TestCluster cluster = new TestCluster(directory, "b");
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "b");
                 Link link = discarding(cluster, "watch", deaf)) {
             cluster.join(behind(link, cluster, "a"));
             ClusterClient client = cluster.on("a");

@@ -92,7 +92,7 @@ class ClusterRecoveryIT {
 
     @Test
     void an_outdated_copy_is_chosen_only_by_force_and_then_overwrites_the_newer_one() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             List<String> hosts = create(cluster, 2);
             String newer = hosts.get(0);
             String outdated = hosts.get(1);
@@ -134,7 +134,7 @@ class ClusterRecoveryIT {
 
     @Test
     void either_copy_is_kept_after_a_restored_host_has_served_alone() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             List<String> volumes = List.of("vm1", "vm2");
             serveFromSnapshotOfA(cluster, volumes);
             start(cluster, "b");
@@ -155,7 +155,7 @@ class ClusterRecoveryIT {
 
     @Test
     void a_replaced_host_keeps_its_replica_if_a_restored_one_has_served_meanwhile() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             serveFromSnapshotOfA(cluster, List.of("vm1"));
             cluster.join(cluster.configure("c", 0, "key", cluster.etcd.arbiterOptions()));
             TestCluster.setReplaceAfter(cluster.on("a"), Duration.ofSeconds(1));
@@ -225,7 +225,7 @@ class ClusterRecoveryIT {
 
     @Test
     void all_pools_are_moved_to_new_disks_at_once() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             List<String> hosts = create(cluster, 3);
             for (String options : List.of("-r", "-a")) {
                 if (options.equals("-a")) {
@@ -249,7 +249,7 @@ class ClusterRecoveryIT {
 
     @Test
     void a_missing_pool_is_named_and_a_replaced_image_serves_only_by_force() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a")) {
             List<String> _ = create(cluster, 1);
             String id = cluster.on("a").volume("vm1").id();
             cluster.stop("a");

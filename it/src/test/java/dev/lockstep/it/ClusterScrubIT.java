@@ -136,7 +136,7 @@ class ClusterScrubIT {
 
     @Test
     void volumes_without_checksums_get_them_where_their_replicas_agree() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             scrubEvery(cluster, 0);
             VolumeStatus one = cluster.on("a").create("one", SIZE, 1);
             VolumeStatus two = cluster.on("a").create("two", SIZE, 2);
@@ -185,7 +185,7 @@ class ClusterScrubIT {
     @Test
     void a_scrub_continues_after_a_failover_and_its_result_survives_a_restart() throws Exception {
         int size = 64 << 20;
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             VolumeStatus volume = cluster.on("a").create("vm1", size, 3);
             String first = Objects.requireNonNull(volume.primary());
             String other = secondaries(volume).getFirst();
@@ -219,7 +219,7 @@ class ClusterScrubIT {
 
     @Test
     void a_replica_that_cannot_start_is_rebuilt_in_place() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             List<String> damages = List.of("corrupt-state", "no-state", "dangling-image", "no-image");
             List<VolumeStatus> volumes = new ArrayList<>();
             for (String name : damages) {
@@ -254,7 +254,7 @@ class ClusterScrubIT {
         long size = 10L << 40;
         int[] blocks =
                 IntStream.range(0, 20).map(index -> index * 100_000_000 + 1).toArray();
-        try (TestCluster cluster = new TestCluster(directory)) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory)) {
             for (String host : List.of("a", "b", "c")) {
                 cluster.join(cluster.configure(host, 10 * size, "key", cluster.etcd.arbiterOptions()));
             }

@@ -6,14 +6,14 @@ import java.time.Duration;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.parallel.ResourceLock;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Carries out the guides to clusters and guests on three [Hosts] under systemd and libvirt.
 ///
 /// It has only what needs a real libvirt, QEMU and systemd. The other scenarios of guests run in the simulation, whose
 /// fake libvirt passes the same [Contract].
 @NeedsRoot
-@ResourceLock(Hosts.LOCK)
+@Isolated("boots an emulated guest")
 class ClusterSystemIT extends ClusterGuestStages {
     /// Until the failover, the guest is the instance that was imported while it ran.
     @Test

@@ -19,9 +19,11 @@ import java.util.Objects;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Tests a Linux guest on a cluster's volume that it reaches as a vhost-user-blk device.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class ClusterVhostUserIT {
     private static final List<String> HOSTS = List.of("a", "b", "c");
     private static final String WRITE = "dd if=data of=/dev/vda bs=4k oflag=direct";
@@ -55,7 +57,7 @@ class ClusterVhostUserIT {
 
     @Test
     void a_guest_continues_through_a_failover_a_resize_and_a_migration_until_it_is_fenced() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             String first = Objects.requireNonNull(
                     cluster.on("a").create("vm1", SIZE, 3).primary());
             String second = HOSTS.get((HOSTS.indexOf(first) + 1) % HOSTS.size());
@@ -102,7 +104,7 @@ class ClusterVhostUserIT {
 
     @Test
     void unflushed_writes_to_a_single_replica_survive_restarts_of_the_service() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             String host = Objects.requireNonNull(
                     cluster.on("a").create("vm1", SIZE, 1).primary());
             try (VhostGuest guest = new VhostGuest(socket(cluster, host), 1)) {

@@ -33,13 +33,19 @@ final class Etcd implements AutoCloseable {
         }
     }
 
-    /// Unpacked on first use.
+    /// Unpacked on first use, and only once, because another JVM may be running the programs.
     private static final class Unpacked {
         static final Path DIRECTORY = Lockstep.ROOT.resolve("it/target/etcd");
 
         static {
-            String unpack =
-                    "root=$(\"$0\"/systemd-root); for deb in \"$root\"/var/cache/apt/archives/etcd-*; do dpkg-deb -x \"$deb\" \"$1\"; done";
+            String unpack = """
+                    root=$("$0"/systemd-root)
+                    exec 9>"$1.lock"; flock 9
+                    complete=$1/${root##*/}
+                    [ ! -e "$complete" ] || exit 0
+                    for deb in "$root"/var/cache/apt/archives/etcd-*; do dpkg-deb -x "$deb" "$1"; done
+                    touch "$complete"
+                    """;
             Peer.run(
                             new ProcessBuilder("bash", "-ec", unpack, Debian13.RIGS.toString(), DIRECTORY.toString()),
                             Duration.ofMinutes(8))
@@ -252,7 +258,9 @@ final class Etcd implements AutoCloseable {
                     "--auth-token-ttl=1"));
         }
         process = Peer.start(directory.resolve(data + ".log"), command.toArray(String[]::new));
-        await().atMost(Duration.ofMinutes(1)).until(this::answers);
+        await().atMost(Duration.ofMinutes(1))
+                .failFast("etcd has exited", () -> !process.isAlive())
+                .until(this::answers);
     }
 
     /// etcd listens before its election, and responds only after it. A member of a secured cluster only has to listen,

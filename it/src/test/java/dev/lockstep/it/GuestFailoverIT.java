@@ -21,10 +21,12 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// A Linux guest writes to ext4 on a synchronous pair through switchovers, live migrations and a failover. Its NBD
 /// client never reconnects, so a closed connection is an I/O error in the guest.
 @NeedsRoot
+@Isolated("boots an emulated guest")
 class GuestFailoverIT {
     private static final Duration TIMEOUT = Duration.ofMinutes(2);
     private static final int SIZE = 64 << 20;

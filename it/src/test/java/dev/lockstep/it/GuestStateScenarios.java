@@ -247,7 +247,7 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
         awaitNote(other, "start it on its volumes alone");
         await().during(Duration.ofSeconds(15))
                 .atMost(Host.TIMEOUT)
-                .until(() -> othersThan(dead).stream().noneMatch(GuestStateScenarios::runsGuest));
+                .untilAsserted(() -> assertTrue(othersThan(dead).stream().noneMatch(GuestStateScenarios::runsGuest)));
         other.run(GUIDE.get("lockstep guest start vm1 --discard-local"));
         Host heir = host();
         guest.assertHas(heir, "replicated");
@@ -311,7 +311,9 @@ record GuestStateScenarios(List<Host> hosts, UefiGuest guest) {
             printf '%%s\\n' "switch-nvram $(virsh -q domuuid vm3)" %s vm3-nvram /run/lockstep/cluster.sock |
               /usr/libexec/lockstep/guest-helper | grep -x ok
             systemctl start lockstep-guest.socket""".formatted(file));
-        host.eventually("cmp %s.replaced %s".formatted(file, replica));
+        await().atMost(Host.TIMEOUT)
+                .pollInterval(Duration.ofSeconds(1))
+                .untilAsserted(() -> host.run("cmp %s.replaced %s".formatted(file, replica)));
 
         host.run("virsh managedsave vm3");
         awaitNote(host, "its memory is saved");

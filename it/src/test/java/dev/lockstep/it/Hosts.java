@@ -9,9 +9,6 @@ import org.jspecify.annotations.Nullable;
 
 /// Fresh Debian 13 hosts without Java, each under its own systemd: `it/rigs/hosts`.
 record Hosts(Path directory) implements AutoCloseable {
-    /// The resource lock of the classes that boot hosts, which take too much CPU time to run side by side.
-    static final String LOCK = "hosts";
-
     /// Allows for the first installation of the root file system.
     private static final Duration LIMIT = Duration.ofMinutes(8);
 

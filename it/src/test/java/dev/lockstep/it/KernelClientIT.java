@@ -14,9 +14,11 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Tests the Linux kernel's NBD client with ext4 on `/dev/nbd0` of an emulated guest, then checks the served file.
 @NeedsRoot
+@Isolated("boots an emulated guest")
 class KernelClientIT {
     private static final int SIZE = 64 << 20;
     private static final int SHA256_DIGITS = 64;

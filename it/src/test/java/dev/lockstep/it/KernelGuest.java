@@ -1,8 +1,8 @@
 package dev.lockstep.it;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.fail;
 
+import dev.lockstep.block.TimeLimits;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -97,7 +97,11 @@ final class KernelGuest implements AutoCloseable {
     private String nextLine(String awaited) {
         try {
             String line = lines.poll(ANSWER_SECONDS_MAX, TimeUnit.SECONDS);
-            return line != null ? line : fail("the guest did not answer: " + awaited + "\n" + transcript());
+            if (line == null) {
+                String message = "the guest did not answer: " + awaited + "\n" + transcript();
+                throw process.isAlive() ? TimeLimits.exceeded(message) : new AssertionError(message);
+            }
+            return line;
         } catch (InterruptedException e) {
             throw new IllegalStateException(e);
         }

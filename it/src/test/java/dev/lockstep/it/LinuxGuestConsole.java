@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import dev.lockstep.block.TimeLimits;
 import dev.lockstep.nbd.Deadline;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -100,10 +101,13 @@ final class LinuxGuestConsole implements AutoCloseable {
                 }
             }
         } catch (ClosedChannelException _) {
-            lines.add("(time-out)");
+            throw TimeLimits.exceeded("the console did not print '%s': %s".formatted(regex, lastLines()));
         }
-        return fail("the console ended before '%s': %s"
-                .formatted(regex, lines.subList(Math.max(0, lines.size() - 20), lines.size())));
+        return fail("the console ended before '%s': %s".formatted(regex, lastLines()));
+    }
+
+    private List<String> lastLines() {
+        return lines.subList(Math.max(0, lines.size() - 20), lines.size());
     }
 
     @Override

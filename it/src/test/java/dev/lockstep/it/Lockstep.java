@@ -1,10 +1,10 @@
 package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
-import static org.junit.jupiter.api.Assertions.fail;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import dev.lockstep.block.TimeLimits;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -77,9 +77,11 @@ final class Lockstep implements AutoCloseable {
             Thread.ofPlatform().daemon().start(() -> drain(process, lines));
             String first = lines.poll(START_LIMIT.toMillis(), TimeUnit.MILLISECONDS);
             if (first == null || !first.startsWith("ready: ")) {
+                boolean timedOut = first == null && process.isAlive();
                 process.destroyForcibly().waitFor();
-                return fail("%s printed no ready line but %s and: %s"
-                        .formatted(String.join(" ", command), first, Files.readString(errors)));
+                String message = "%s printed no ready line but %s and: %s"
+                        .formatted(String.join(" ", command), first, Files.readString(errors));
+                throw timedOut ? TimeLimits.exceeded(message) : new AssertionError(message);
             }
             return new Lockstep(process, command, errors, lines, first.substring("ready: ".length()));
         } catch (IOException e) {
@@ -196,7 +198,7 @@ final class Lockstep implements AutoCloseable {
         try {
             if (!process.waitFor(60, TimeUnit.SECONDS)) {
                 process.destroyForcibly();
-                return fail("%s did not end: %s".formatted(command, errors()));
+                throw TimeLimits.exceeded("%s did not end: %s".formatted(command, errors()));
             }
             return process.exitValue();
         } catch (InterruptedException e) {

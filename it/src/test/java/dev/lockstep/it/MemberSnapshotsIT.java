@@ -77,7 +77,7 @@ final class MemberSnapshotsIT {
     private volatile String stalling = "";
 
     /// Each failover takes this long.
-    private Duration heartbeatTimeout = Duration.ofSeconds(2);
+    private Duration heartbeatTimeout = Duration.ofSeconds(10);
 
     @TempDir
     Path directory;
@@ -104,6 +104,7 @@ final class MemberSnapshotsIT {
 
     @Test
     void snapshots_survive_absence_failover_and_rebuild_and_a_revert_completes_after_a_crash() throws Exception {
+        heartbeatTimeout = Duration.ofSeconds(2);
         NodeHost a = hosts.get(0);
         NodeHost b = hosts.get(1);
         NodeHost c = hosts.get(2);
@@ -181,7 +182,8 @@ final class MemberSnapshotsIT {
         stalling = "b";
         try (RemoteDevice client = connect(a)) {
             Pending write = client.startWrite(0, ByteBuffer.wrap(model), WriteFlag.NONE);
-            until(() -> Arrays.equals(model, Files.readAllBytes(directory.resolve("a.raw"))));
+            await().atMost(TIMEOUT)
+                    .untilAsserted(() -> assertArrayEquals(model, Files.readAllBytes(directory.resolve("a.raw"))));
             writes.release(1 << 20);
             write.await();
         }

@@ -17,12 +17,12 @@ import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.TestMethodOrder;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.api.parallel.ResourceLock;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Carries out the guide to mounts on three [Hosts] under systemd, with FUSE and loop devices. SQLite commits numbered
 /// rows through each fault. A power cut kills the mount server, so the file system loses its page cache.
 @NeedsRoot
-@ResourceLock(Hosts.LOCK)
+@Isolated("boots three hosts")
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 @SuppressWarnings("NullAway.Init")

@@ -46,11 +46,9 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.api.parallel.Isolated;
 
 /// Runs four hosts with several volumes each in this JVM.
 @NeedsPeers
-@Isolated("a test counts the threads of this JVM, in which other classes start nodes too")
 final class NodeHostIT {
     private static final Duration TIMEOUT = Duration.ofMinutes(1);
     private static final int DISK_BYTES = 1 << 20;

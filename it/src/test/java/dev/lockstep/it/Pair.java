@@ -1,7 +1,6 @@
 package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
-import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
@@ -20,7 +19,7 @@ final class Pair implements AutoCloseable {
     static final String NAME = "vm1";
 
     /// The option for nodes in tests. A busy machine can stall a node for longer than the default of one second.
-    static final String HEARTBEAT_TIMEOUT = "--heartbeat-timeout=4";
+    static final String HEARTBEAT_TIMEOUT = "--heartbeat-timeout=10";
 
     final Path directory;
     final Path primaryDisk;
@@ -31,6 +30,7 @@ final class Pair implements AutoCloseable {
     final Link targetLink;
     final Link monitorLink;
     private final List<Lockstep> started = new ArrayList<>();
+    private String heartbeatTimeout = HEARTBEAT_TIMEOUT;
 
     /// Creates two empty raw disks of the same size, without starting the nodes.
     Pair(Path directory, long size) {
@@ -45,6 +45,11 @@ final class Pair implements AutoCloseable {
         this.format = format;
         primaryDisk = disk(directory.resolve("P." + format), size);
         secondaryDisk = disk(directory.resolve("S." + format), size);
+    }
+
+    /// Shortens the heartbeat time-out of the nodes that start from now on, for a test of a silent peer.
+    void useShortHeartbeatTimeout() {
+        heartbeatTimeout = "--heartbeat-timeout=4";
     }
 
     Lockstep startSecondary(String... more) {
@@ -177,10 +182,8 @@ final class Pair implements AutoCloseable {
 
     /// Waits until a node is in the given state.
     static void awaitState(String monitor, String state) {
-        await().atMost(Duration.ofMinutes(1)).untilAsserted(() -> {
-            JsonNode status = status(monitor);
-            assertEquals(state, status.get("state").asText(), status::toString);
-        });
+        await().atMost(Duration.ofMinutes(1))
+                .until(() -> status(monitor), it -> it.get("state").asText().equals(state));
     }
 
     /// Cuts the network between the nodes.
@@ -203,7 +206,7 @@ final class Pair implements AutoCloseable {
     }
 
     private Lockstep start(Map<String, String> environment, String... command) {
-        Lockstep node = Lockstep.start(environment, replaced(new ArrayList<>(List.of(command)), HEARTBEAT_TIMEOUT));
+        Lockstep node = Lockstep.start(environment, replaced(new ArrayList<>(List.of(command)), heartbeatTimeout));
         started.add(node);
         return node;
     }

@@ -167,6 +167,7 @@ class PairFaultsIT {
 
     @Test
     void a_short_link_outage_is_tolerated_and_a_longer_one_loses_the_peer() throws IOException {
+        pair.useShortHeartbeatTimeout();
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -191,6 +192,7 @@ class PairFaultsIT {
 
     @Test
     void with_on_peer_loss_stop_a_write_waits_until_a_resync_releases_it() throws Exception {
+        pair.useShortHeartbeatTimeout();
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none", "--on-peer-loss", "stop");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -218,6 +220,7 @@ class PairFaultsIT {
 
     @Test
     void a_suspended_secondary_is_marked_stale() {
+        pair.useShortHeartbeatTimeout();
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none");
         secondary.signal("STOP");
@@ -234,6 +237,7 @@ class PairFaultsIT {
 
     @Test
     void a_suspended_primary_detects_that_its_peer_was_promoted() {
+        pair.useShortHeartbeatTimeout();
         Lockstep secondary = pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none", "--io-timeout", "5");
         Guest.run(primary.uri(), "write -P 1 0 1M");
@@ -307,6 +311,7 @@ class PairFaultsIT {
 
     @Test
     void a_suspended_primary_continues_if_its_peer_was_not_promoted() throws IOException {
+        pair.useShortHeartbeatTimeout();
         pair.startSecondary();
         Lockstep primary = pair.startPrimary("--sync", "none", "--io-timeout", "5");
         primary.signal("STOP");

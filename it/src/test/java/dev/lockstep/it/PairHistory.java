@@ -63,6 +63,12 @@ final class PairHistory implements AutoCloseable {
         this.random = random;
         // The guarantees are the same for both disk formats and all kinds of buffers.
         pair = new Pair(directory, SIZE, random.nextBoolean() ? "raw" : "qcow2");
+        switch (ending) {
+            // A resync is followed by another ending, which may cut the link.
+            case LINK_CUT_FAILOVER_TO_CHECKPOINT, LINK_CUT_PRIMARY_GOES_ON, PRIMARY_RESYNCS ->
+                pair.useShortHeartbeatTimeout();
+            default -> {}
+        }
         long joinBegan = System.nanoTime();
         String location = directory.resolve("b").toString();
         buffers = switch (ending.needsDurableBuffers() ? 2 : random.nextInt(3)) {

@@ -227,7 +227,8 @@ class PairHostileIT {
         assertEquals("running", pair.primaryStatus().get("state").asText());
         assertEquals("running", pair.secondaryStatus().get("state").asText());
         pair.checkpoint();
-        await().atMost(Duration.ofMinutes(1)).until(() -> Files.mismatch(pair.primaryDisk, pair.secondaryDisk) < 0);
+        await().atMost(Duration.ofMinutes(1))
+                .untilAsserted(() -> assertEquals(-1, Files.mismatch(pair.primaryDisk, pair.secondaryDisk)));
         assertEquals(List.of(), primary.warnings());
         assertEquals(List.of(), secondary.warnings());
     }

@@ -14,9 +14,11 @@ import java.util.Random;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Sets up and runs a pair with `colo init`. Both hosts are loopback addresses in a network namespace.
 @NeedsRoot
+@Isolated("boots an emulated guest")
 class PairSetupIT {
     /// No node fails here, and a busy machine can stall one for longer than the default of one second.
     private static final String HEARTBEAT_TIMEOUT = "--heartbeat-timeout=120";

@@ -3,6 +3,7 @@ package dev.lockstep.it;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import dev.lockstep.block.TimeLimits;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Files;
@@ -70,7 +71,7 @@ final class Peer {
                     .start();
             if (!process.waitFor(limit.toMillis(), TimeUnit.MILLISECONDS)) {
                 process.destroyForcibly().waitFor();
-                return fail("%s did not end within %s: %s %s"
+                throw TimeLimits.exceeded("%s did not end within %s: %s %s"
                         .formatted(builder.command(), limit, Files.readString(output), Files.readString(errors)));
             }
             Result result = new Result(

@@ -2,11 +2,13 @@ package dev.lockstep.it;
 
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.TimeLimits;
 import dev.lockstep.nbd.Deadline;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.net.UnixDomainSocketAddress;
 import java.nio.channels.Channels;
+import java.nio.channels.ClosedChannelException;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
@@ -46,6 +48,8 @@ record Qtest(Path socket) {
                     new BufferedReader(Channels.newReader(channel, StandardCharsets.US_ASCII)).readLine());
             assertTrue(reply.startsWith("OK"), reply);
             return reply.substring(2).strip();
+        } catch (ClosedChannelException _) {
+            throw TimeLimits.exceeded("QEMU did not reply to " + command);
         }
     }
 }

@@ -27,6 +27,7 @@ class SlowDiskIT {
     void heartbeats_monitors_and_the_other_guest_continue_while_a_write_is_stuck() throws Exception {
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
                 Pair pair = new Pair(directory, 16 << 20)) {
+            pair.useShortHeartbeatTimeout();
             Lockstep secondary = pair.startSecondary();
             Lockstep primary = pair.startPrimary("--sync", "none");
             Guest.run(primary.uri(), "write -P 1 0 64k");
@@ -38,7 +39,8 @@ class SlowDiskIT {
                 Guest.run(secondary.uri(), "write -P 3 1M 4k", "read -P 3 1M 4k");
                 await().during(STUCK_MIN)
                         .pollInterval(Duration.ofMillis(100))
-                        .until(() -> isRunning(pair.primaryStatus()) && isRunning(pair.secondaryStatus()));
+                        .untilAsserted(
+                                () -> assertTrue(isRunning(pair.primaryStatus()) && isRunning(pair.secondaryStatus())));
                 assertEquals(Future.State.RUNNING, write.state());
             }
             write.get();

@@ -47,7 +47,7 @@ class SnapshotFaultsIT {
 
     @Test
     void a_lost_host_leaves_no_attempt_and_stops_no_reader_and_no_schedule() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b", "c")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
             VolumeStatus volume = cluster.on("a").create("vm1", SIZE, 2);
             String lost = Objects.requireNonNull(volume.primary());
             String outsider = other(TestCluster.members(volume).toArray(String[]::new));
@@ -97,7 +97,7 @@ class SnapshotFaultsIT {
 
     @Test
     void the_last_copy_is_kept_and_a_lost_catalog_costs_no_snapshot() throws Exception {
-        try (TestCluster cluster = new TestCluster(directory, "a", "b")) {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b")) {
             VolumeStatus volume = cluster.on("a").create("vm1", SIZE, 1);
             String first = Objects.requireNonNull(volume.primary());
             String second = other(first, "c");

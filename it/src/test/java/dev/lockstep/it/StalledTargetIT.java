@@ -75,7 +75,7 @@ class StalledTargetIT {
         RemoteDevice guest = connect(server);
         Pending write = write(guest);
         // The write has passed the backup's filter when the disk has it, and then waits for the mirror.
-        await().atMost(LIMIT).until(() -> Files.readAllBytes(directory.resolve("disk"))[0] == 2);
+        await().atMost(LIMIT).untilAsserted(() -> assertEquals(2, Files.readAllBytes(directory.resolve("disk"))[0]));
         monitor.execute("job-cancel", "{\"id\": \"mirror\"}");
         write.await();
         assertTrue(awaitEnd(monitor, "backup").contains("check the target's storage"));
@@ -110,10 +110,7 @@ class StalledTargetIT {
         server.signal("TERM");
         write.await();
         // The kernel keeps a process until its write to a frozen file system returns.
-        await().atMost(LIMIT)
-                .until(() -> Peer.run("qemu-io", "-f", "raw", "-c", "read -P 2 0 4k", directory + "/disk")
-                                .exit()
-                        == 0);
+        await().atMost(LIMIT).untilAsserted(() -> Guest.run(directory + "/disk", "read -P 2 0 4k"));
         if (storage == Storage.NBD) {
             assertEquals(0, server.await(), server::toString);
         }

@@ -27,7 +27,7 @@ import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.TestMethodOrder;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.api.parallel.ResourceLock;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Installs the package on three [Hosts], and carries out `docs/install.md` and `docs/ha-vm.md` under systemd and
 /// libvirt. The guest is a [CounterGuest].
@@ -35,7 +35,7 @@ import org.junit.jupiter.api.parallel.ResourceLock;
 /// The tests are [Stages]. From the fifth on, each begins and ends with the guest on `alpha`.
 /// With `-Dlockstep.hosts=DIR` the hosts stay up and `dist/` is used as it is, so that stages can be run one at a time.
 @NeedsRoot
-@ResourceLock(Hosts.LOCK)
+@Isolated("boots an emulated guest")
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
 class SystemIT {

@@ -37,11 +37,9 @@ import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.function.Executable;
 
 /// An etcd and the services of several hosts, which run in this JVM.
@@ -52,6 +50,7 @@ final class TestCluster implements AutoCloseable {
 
     final Etcd etcd;
     private final Path directory;
+    private final Duration heartbeatTimeout;
     private final Map<String, HostConfig> configs = new TreeMap<>();
     private final Map<String, ClusterService> services = new TreeMap<>();
 
@@ -62,11 +61,22 @@ final class TestCluster implements AutoCloseable {
 
     /// Starts hosts with a running etcd, of which it closes this member.
     TestCluster(Path directory, Etcd etcd, String... hosts) throws Exception {
+        this(directory, etcd, Duration.ofSeconds(10), hosts);
+    }
+
+    private TestCluster(Path directory, Etcd etcd, Duration heartbeatTimeout, String... hosts) throws Exception {
+        this.heartbeatTimeout = heartbeatTimeout;
         this.directory = directory;
         this.etcd = etcd;
         for (String host : hosts) {
             join(configure(host, 0, "key", etcd.arbiterOptions()));
         }
+    }
+
+    /// Starts hosts with a short heartbeat time-out, for a test that waits for it. An election takes one time-out, also
+    /// after a restart of all members, and the lease of a crashed host lasts for three.
+    static TestCluster withFastFailover(Path directory, String... hosts) throws Exception {
+        return new TestCluster(directory, new Etcd(directory), Duration.ofSeconds(2), hosts);
     }
 
     /// Returns the configuration of a host with new addresses.
@@ -84,7 +94,7 @@ final class TestCluster implements AutoCloseable {
                 PairTls.NONE,
                 false,
                 credential,
-                Duration.ofSeconds(2),
+                heartbeatTimeout,
                 Duration.ofMinutes(10),
                 null);
     }
@@ -174,13 +184,7 @@ final class TestCluster implements AutoCloseable {
     }
 
     VolumeStatus awaitVolume(String host, String volume, Predicate<VolumeStatus> condition) {
-        AtomicReference<@Nullable VolumeStatus> last = new AtomicReference<>();
-        await().atMost(TIMEOUT).untilAsserted(() -> {
-            VolumeStatus status = on(host).volume(volume);
-            assertTrue(condition.test(status), status::toString);
-            last.set(status);
-        });
-        return Objects.requireNonNull(last.get());
+        return await().atMost(TIMEOUT).until(() -> on(host).volume(volume), condition);
     }
 
     void awaitStored(String volume, Set<String> hosts) {
@@ -189,12 +193,11 @@ final class TestCluster implements AutoCloseable {
 
     /// Waits until a host's status has a message that contains a text.
     void awaitAttention(String host, String text) {
-        await().atMost(TIMEOUT).untilAsserted(() -> {
-            List<String> attention = on(host).status().attention();
-            assertTrue(attention.stream().anyMatch(it -> it.contains(text)), attention::toString);
-        });
+        await().atMost(TIMEOUT)
+                .until(() -> on(host).status().attention(), all -> all.stream().anyMatch(it -> it.contains(text)));
     }
 
+    /// Waits until nothing needs attention. A failure is not a time-out, because the status may report wrong data.
     void awaitHealthy(String host) {
         await().atMost(TIMEOUT)
                 .untilAsserted(() -> assertEquals(List.of(), on(host).status().attention()));

@@ -1,8 +1,7 @@
 package dev.lockstep.it;
 
-import static org.junit.jupiter.api.Assertions.fail;
-
 import com.fasterxml.jackson.databind.ObjectMapper;
+import dev.lockstep.block.TimeLimits;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cli.Main;
 import java.io.BufferedReader;
@@ -33,6 +32,7 @@ final class Tool implements AutoCloseable {
 
     private final Path output;
     private final Process process;
+    private volatile boolean timedOut;
 
     private record Request(String directory, List<String> arguments) {}
 
@@ -107,8 +107,9 @@ final class Tool implements AutoCloseable {
             StringBuilder errors = new StringBuilder();
             for (int next = reader.read(); next != END; next = reader.read()) {
                 if (next < 0) {
-                    return fail("%s crashed or did not end within %s: %s %s"
-                            .formatted(request, Lockstep.RUN_LIMIT, Files.readString(output), errors));
+                    String outcome = timedOut ? "did not end within " + Lockstep.RUN_LIMIT : "crashed";
+                    String message = "%s %s: %s %s".formatted(request, outcome, Files.readString(output), errors);
+                    throw timedOut ? TimeLimits.exceeded(message) : new AssertionError(message);
                 }
                 errors.append((char) next);
             }
@@ -122,6 +123,7 @@ final class Tool implements AutoCloseable {
     private void killAfterLimit() {
         try {
             if (!process.waitFor(Lockstep.RUN_LIMIT)) {
+                timedOut = true;
                 process.toHandle().destroyForcibly();
             }
         } catch (InterruptedException _) {

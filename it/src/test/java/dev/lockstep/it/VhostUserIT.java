@@ -10,9 +10,11 @@ import java.nio.file.Path;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Tests the daemon's vhost-user-blk export with libblkio and with a Linux guest in QEMU.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VhostUserIT {
     /// Rewrites a file and reads it back from the device, until the file `stop` exists.
     private static final String WRITER = """

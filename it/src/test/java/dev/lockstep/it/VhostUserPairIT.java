@@ -13,9 +13,11 @@ import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Tests a Linux guest on a replicated volume that is exported as a vhost-user-blk device.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VhostUserPairIT {
     private static final String WRITE = "dd if=data of=/dev/vda bs=4k oflag=direct";
     private static final String COMPARE = "dd if=/dev/vda bs=4k count=4 iflag=direct | cmp - data";

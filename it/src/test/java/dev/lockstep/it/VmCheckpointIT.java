@@ -23,10 +23,12 @@ import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Kills the primary's host at each point of a checkpoint, under a Linux guest that overwrites files in place
 /// and checks them against its memory. There is no arbiter, so the test confirms each failover.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VmCheckpointIT {
     private static final String OPTIONS = """
             checkpoint-interval = 0.5

@@ -20,10 +20,12 @@ import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Takes a guest with an arbiter and TLS through each failure. Each time it continues without an operator, with a
 /// disk that matches its memory, and is protected again.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VmFailuresIT {
     private static final String OPTIONS = """
             checkpoint-interval = 0.3

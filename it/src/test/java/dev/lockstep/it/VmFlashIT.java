@@ -14,9 +14,11 @@ import java.util.List;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// A guest with writable flash, as UEFI has for its variables.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VmFlashIT {
     private static final int FLASH_BYTES = 64 << 10;
 

@@ -10,11 +10,13 @@ import java.nio.file.Path;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Ends or stops the primary's QEMU while a checkpoint holds the disks and waits for the guest's memory.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VmHandoverIT {
     /// The pair's time-outs are longer than the test waits, so the handover must not depend on them.
     private static final String OPTIONS = """

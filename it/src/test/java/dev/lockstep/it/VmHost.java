@@ -1,7 +1,6 @@
 package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
-import static org.junit.jupiter.api.Assertions.fail;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
@@ -169,7 +168,7 @@ final class VmHost implements AutoCloseable {
                     .pollInterval(Duration.ofMillis(50))
                     .until(() -> client.execute("vm-status", Json.object(), TIMEOUT), condition);
         } catch (ConditionTimeoutException e) {
-            return fail(e.getMessage() + "\n" + process, e);
+            throw new AssertionError(e.getMessage() + "\n" + process, e);
         }
     }
 

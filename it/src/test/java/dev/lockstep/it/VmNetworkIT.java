@@ -25,10 +25,12 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// TCP connections to a guest across failovers. Both QEMUs and the clients run in one network namespace, with a bridge
 /// and a tap device for each host.
 @NeedsRoot
+@Isolated("boots an emulated guest")
 class VmNetworkIT {
     private static final String OPTIONS = VmHost.LONG_TIMEOUTS + "shutdown-timeout = 0";
 

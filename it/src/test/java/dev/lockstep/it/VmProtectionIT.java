@@ -24,9 +24,11 @@ import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// Protection over a slow link, and the commands that turn the protection and the guest on and off.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VmProtectionIT {
     /// More than the socket buffers hold.
     private static final long DIRTY_BYTES = 96 << 20;

@@ -38,9 +38,11 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
 /// The supervisor's commands and status, and the configurations in which a guest continues unprotected.
 @NeedsPeers
+@Isolated("boots an emulated guest")
 class VmSupervisorIT {
     @AutoClose
     private final Closer resources = new Closer();

@@ -224,7 +224,7 @@ class QuorumDeviceTest extends BlockDeviceContract {
                 throw new AssertionError(e);
             }
         });
-        await().until(() -> DiskModel.read(disks.get(2), 0, 1)[0] == 1);
+        await().untilAsserted(() -> assertEquals(1, DiskModel.read(disks.get(2), 0, 1)[0]));
         assertFalse(writer.join(Duration.ofMillis(20)), "every child is waited for");
         slow.remove();
         assertTrue(writer.join(Duration.ofMinutes(1)));

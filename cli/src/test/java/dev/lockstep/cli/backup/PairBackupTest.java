@@ -123,6 +123,7 @@ class PairBackupTest {
                         .monitor(socket(host + ".mon"))
                         .state(directory.resolve(host + ".state"))
                         .ioTimeout(Duration.ofMinutes(1))
+                        .heartbeatTimeout(Duration.ofSeconds(10))
                         .checkpoints(Checkpoints.WHEN_ASKED)
                         .peer(new NbdUri(socket(peer + ".target"), "vm1"), socket(peer + ".mon"))
                         .build()));

@@ -31,6 +31,7 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
@@ -154,6 +155,7 @@ final class NodeFixture {
     private NodeOptions.Builder options(String host, boolean force) {
         return NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
                 .state(state(host))
+                .heartbeatTimeout(Duration.ofSeconds(10))
                 .checkpoints(Checkpoints.WHEN_ASKED)
                 .force(force);
     }

@@ -139,7 +139,7 @@ class ResyncTest {
             client.flush();
             await().during(Duration.ofSeconds(1))
                     .atMost(TIMEOUT)
-                    .until(() -> markedRegions().contains(1L));
+                    .untilAsserted(() -> assertTrue(markedRegions().contains(1L)));
         }
     }
 

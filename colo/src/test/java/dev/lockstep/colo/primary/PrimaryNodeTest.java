@@ -383,7 +383,7 @@ class PrimaryNodeTest {
                 throw new IllegalStateException(e);
             }
         });
-        await().during(Duration.ofMillis(300)).atMost(TIMEOUT).until(() -> !done.get());
+        await().during(Duration.ofMillis(300)).atMost(TIMEOUT).untilAsserted(() -> assertFalse(done.get()));
         ByteBuffer read = ByteBuffer.allocate(512);
         guest.read(0, read);
         node.goAlone();

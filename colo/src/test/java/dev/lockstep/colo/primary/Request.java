@@ -2,6 +2,7 @@ package dev.lockstep.colo.primary;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.BlockException;
 import java.time.Duration;
@@ -36,6 +37,6 @@ final class Request {
     }
 
     void assertStillPending() {
-        await().during(SHORT).until(() -> !done());
+        await().during(SHORT).untilAsserted(() -> assertFalse(done()));
     }
 }

@@ -66,6 +66,7 @@ class FailureCasesTest {
                 .export(Address.parse("unix:" + directory.resolve("guest")))
                 .monitor(monitor)
                 .state(directory.resolve("state"))
+                .heartbeatTimeout(Duration.ofSeconds(10))
                 .checkpoints(Checkpoints.WHEN_ASKED)
                 .diskDecorator(_ -> new Gate(disk))
                 .bufferDecorator(stores -> (kind, length) -> faulty(kind, stores.create(kind, length)))

@@ -92,7 +92,7 @@ class OutputBufferTest implements GuestNetwork.Host {
         }
         send(frame(2, 100));
         // The frames that were still in the socket may have found space.
-        await().until(() -> Arrays.equals(receive(), frame(2, 100)));
+        await().untilAsserted(() -> assertArrayEquals(frame(2, 100), receive()));
     }
 
     @Test

@@ -257,7 +257,7 @@ class HubTest {
         byte[] expected = filled(1, BYTES);
         Arrays.fill(expected, BYTES - 512, BYTES, (byte) 7);
         try (FakeAgent returning = FakeAgent.connect(agents(), "vm1", agent.generation(), false, disk, new byte[512])) {
-            await().atMost(TIMEOUT).until(() -> Arrays.equals(expected, disk));
+            await().atMost(TIMEOUT).untilAsserted(() -> assertArrayEquals(expected, disk));
             recovered.write(65536, ByteBuffer.wrap(filled(6, 512)), WriteFlag.NONE);
             Arrays.fill(expected, 65536, 65536 + 512, (byte) 6);
             recovered.close();
