@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.simulation;
 
+import dev.lockstep.block.TimeLimits;
 import dev.lockstep.cluster.runtime.Task;
 import java.time.Duration;
 import java.time.Instant;
@@ -11,6 +12,7 @@ import java.util.PriorityQueue;
 import java.util.SplittableRandom;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.random.RandomGenerator;
@@ -26,6 +28,12 @@ public final class Simulator {
     public static final Instant EPOCH = Instant.parse("2030-01-07T00:00:00Z");
 
     private static final InheritableThreadLocal<Simulator> CURRENT = new InheritableThreadLocal<>();
+
+    /// Held while a simulation runs. Two at once would contend for static locks, such as those of Jackson.
+    private static final Semaphore TURN = new Semaphore(1, true);
+
+    /// Whether a simulation has hung, so that the remaining tests fail without waiting for it.
+    private static volatile boolean hung;
 
     /// Each step takes this long, so that threads which wake each other forever cannot stop the clock.
     private static final long STEP_NANOS = 1000;
@@ -73,10 +81,27 @@ public final class Simulator {
     }
 
     /// Runs one history on the calling platform thread, until `main` returns. All processes are then killed.
+    /// The simulations of one JVM run one at a time.
     ///
     /// @param trace receives the lines of [#log]
     /// @throws AssertionError if any thread ends with an exception
     public static void run(long seed, Consumer<String> trace, Task.Action main) {
+        try {
+            if (!TURN.tryAcquire(hung ? 0 : 5, TimeUnit.MINUTES)) {
+                hung = true;
+                throw TimeLimits.exceeded("the simulation of another test has not ended");
+            }
+        } catch (InterruptedException e) {
+            throw new AssertionError(e);
+        }
+        try {
+            runAlone(seed, trace, main);
+        } finally {
+            TURN.release();
+        }
+    }
+
+    private static void runAlone(long seed, Consumer<String> trace, Task.Action main) {
         Simulator simulator = new Simulator(seed, trace);
         CURRENT.set(simulator);
         try {

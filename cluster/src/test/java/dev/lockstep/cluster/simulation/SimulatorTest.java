@@ -18,7 +18,9 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.parallel.Isolated;
 
+@Isolated("holds a lock that other simulations need, until its own simulation runs")
 class SimulatorTest {
     private static List<String> race(long seed) {
         List<String> trace = new ArrayList<>();

@@ -24,6 +24,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.stream.LongStream;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Runs histories in a JVM of their own, in which nothing but the seed decides their course.
@@ -36,7 +37,7 @@ final class HistoryProcess {
     private static final Duration LIMIT = Duration.ofHours(6);
 
     /// The fewest histories that are worth the warm-up of another JVM.
-    private static final int SHARE_MIN = 125;
+    private static final int SHARE_MIN = 100;
 
     /// @param digest the hash of the trace
     /// @param failure empty if the history has passed
@@ -89,7 +90,11 @@ final class HistoryProcess {
                             new Outcome(Long.parseLong(fields[0]), fields[1], fields[2], List.of(fields[3].split(","))))
                     .toList();
             if (process.waitFor() != 0 || outcomes.size() != count) {
-                throw new IOException("the simulation has ended early: " + String.join("\n", lines));
+                // An exception would hide the failures of the batch's other JVMs.
+                long seed = first + outcomes.size();
+                String failure = "seed %d: the simulation has ended early: %s".formatted(seed, String.join("\n", lines));
+                return Stream.concat(outcomes.stream(), Stream.of(new Outcome(seed, "", failure, List.of())))
+                        .toList();
             }
             return outcomes;
         } finally {
