@@ -14,7 +14,6 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
-import java.util.Map;
 import java.util.Random;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -24,7 +23,6 @@ import org.junit.jupiter.api.io.TempDir;
 ///
 /// The processes use the JIT compilers that they ship with; most other tests restrict them to C1.
 class EndToEndIT {
-    private static final Map<String, String> SHIPPED_JIT = Map.of("LOCKSTEP_JAVA_OPTS", "");
     private static final int SIZE = 4 << 20;
 
     /// Enough requests for C2 to compile the request path.
@@ -61,12 +59,10 @@ class EndToEndIT {
 
     @Test
     void a_failover_to_the_latest_state_loses_no_acknowledged_write() throws Exception {
+        String[] options = {"--buffers", directory.resolve("buffers").toString(), Pair.HEARTBEAT_TIMEOUT};
         try (Pair pair = new Pair(directory, SIZE);
-                Lockstep secondary = Lockstep.start(
-                        SHIPPED_JIT,
-                        pair.secondaryCommand(
-                                "--buffers", directory.resolve("buffers").toString()))) {
-            Lockstep primary = pair.startPrimary(SHIPPED_JIT, "--sync", "none");
+                Lockstep secondary = Lockstep.start(Shipped.ENVIRONMENT, pair.secondaryCommand(options))) {
+            Lockstep primary = pair.startPrimary(Shipped.ENVIRONMENT, "--sync", "none");
             try (Writers guest = new Writers(primary.uri(), random)) {
                 write(guest, WRITES / 4);
                 pair.checkpoint();
@@ -106,7 +102,7 @@ class EndToEndIT {
 
     private Lockstep serve(String image, String socket) {
         return Lockstep.start(
-                SHIPPED_JIT,
+                Shipped.ENVIRONMENT,
                 "nbd",
                 "-f",
                 "qcow2",

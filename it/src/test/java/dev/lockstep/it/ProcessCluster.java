@@ -2,7 +2,6 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.Ports;
@@ -23,6 +22,7 @@ final class ProcessCluster implements AutoCloseable {
     static final int ETCD_PORT = 12_379;
 
     private final Path directory;
+    private final Map<String, String> environment;
 
     /// Other runs on this machine get other addresses.
     private final String network = "127.249.%d.".formatted(Ports.free() % 256);
@@ -31,7 +31,13 @@ final class ProcessCluster implements AutoCloseable {
     private final Map<String, Process> etcds = new ConcurrentHashMap<>();
 
     ProcessCluster(Path directory) {
+        this(directory, Map.of());
+    }
+
+    /// Creates a cluster whose services have additional environment variables.
+    ProcessCluster(Path directory, Map<String, String> environment) {
         this.directory = directory;
+        this.environment = environment;
     }
 
     String address(String host) {
@@ -74,6 +80,7 @@ final class ProcessCluster implements AutoCloseable {
         services.put(
                 host,
                 Lockstep.start(
+                        environment,
                         "cluster",
                         "serve",
                         "--config",
@@ -86,6 +93,10 @@ final class ProcessCluster implements AutoCloseable {
             assertEquals(0, service.terminate(), service::toString);
         }
         killEtcd(host);
+    }
+
+    long pid(String host) {
+        return Objects.requireNonNull(services.get(host)).pid();
     }
 
     void killService(String host) {
@@ -112,11 +123,7 @@ final class ProcessCluster implements AutoCloseable {
     }
 
     JsonNode awaitStatus(String host, Predicate<JsonNode> condition) {
-        await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(300)).untilAsserted(() -> {
-            JsonNode status = status(host);
-            assertTrue(condition.test(status), status::toString);
-        });
-        return status(host);
+        return await().atMost(TIMEOUT).pollInterval(Duration.ofMillis(300)).until(() -> status(host), condition);
     }
 
     JsonNode status(String host) {
