@@ -45,51 +45,25 @@
     <jazzer.version>0.30.0</jazzer.version>
     <awaitility.version>4.3.0</awaitility.version>
     <!-- These checks double the compile time. The launcher and the default test tier omit them. -->
-    <compiler.checks>-Xplugin:ErrorProne -XepExcludedPaths:.*/generated-sources/.* -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:ERROR -Xep:RequireExplicitNullMarking:ERROR -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
+    <compiler.checks>-Xplugin:ErrorProne -XepAllErrorsAsWarnings -XepExcludedPaths:.*/generated-sources/.* -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:WARN -Xep:RequireExplicitNullMarking:WARN -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
+    <compiler.testChecks>${compiler.checks} -Xep:NullAway:OFF</compiler.testChecks>
+    <maven.compiler.failOnWarning>true</maven.compiler.failOnWarning>
     <compiler.fork>true</compiler.fork>
     <toolchain.useJdk>Never</toolchain.useJdk>
     <!-- The program that runs the build's own Java sources. The toolchain supplies its directory. -->
     <lockstep.java>java</lockstep.java>
     <errorprone.version>2.50.0</errorprone.version>
     <nullaway.version>0.13.8</nullaway.version>
+    <jacoco.version>0.8.14</jacoco.version>
     <archunit.version>1.5.1</archunit.version>
     <!-- The flags every JVM of ours runs with: no warning about native access or Unsafe ever reaches a user. -->
     <lockstep.jvm.flags>--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow</lockstep.jvm.flags>
-    <!-- Most JVMs of the build and the tests exit before C2 pays off, so they use C1 only. EndToEndIT and the soak use both. -->
+    <!-- Most JVMs of the build exit before C2 pays off, so they use C1 only. -->
     <lockstep.jit>-XX:TieredStopAtLevel=1</lockstep.jit>
-    <!-- The cheapest memory management for such JVMs. The soak and EndToEndIT run the program with the launcher's own choice. -->
-    <lockstep.heap>-XX:+UseSerialGC -XX:+UseTransparentHugePages -Xlog:pagesize=off</lockstep.heap>
-    <!-- The system tests start the program thousands of times. These options save about 5 % of its CPU time there. -->
-    <lockstep.start>-XX:CompileThresholdScaling=3 -XX:-BytecodeVerificationRemote -XX:ArchiveRelocationMode=0 -XX:-AOTReplayTraining</lockstep.start>
-    <!-- The options of the JVM that runs a module's unit tests. -->
-    <lockstep.test.options>${lockstep.jit} ${lockstep.heap}</lockstep.test.options>
     <!-- The packages of the JDK that a module's unit tests need to open. -->
     <lockstep.test.opens/>
-    <!-- The default test tier. ./verify sets this for the other tiers; see CONTRIBUTING.md. -->
+    <!-- `mvn test` runs the unit tests of the default tier. ./verify starts the JVMs of all tiers itself. -->
     <excludedGroups>peers,root,slow,soak</excludedGroups>
-    <!-- A test that takes longer fails with a thread dump. A class's set-up has 20 minutes, because it may build the package. -->
-    <lockstep.timeout>10m</lockstep.timeout>
-    <!-- The coverage profile puts JaCoCo's agent here. -->
-    <argLine/>
-    <!-- The number of test classes that run at a time. A class that measures the machine is @Isolated. -->
-    <lockstep.parallel>2</lockstep.parallel>
-    <!-- The longest classes have @Order(1), so that none of them runs alone at the end. -->
-    <lockstep.order>org.junit.jupiter.api.ClassOrderer$OrderAnnotation</lockstep.order>
-    <lockstep.junit>
-      junit.jupiter.extensions.autodetection.enabled = true
-      junit.jupiter.testclass.order.default = ${lockstep.order}
-      junit.jupiter.execution.parallel.enabled = true
-      junit.jupiter.execution.parallel.mode.default = same_thread
-      junit.jupiter.execution.parallel.mode.classes.default = concurrent
-      junit.jupiter.execution.parallel.config.executor-service = WORKER_THREAD_POOL
-      junit.jupiter.execution.parallel.config.strategy = fixed
-      junit.jupiter.execution.parallel.config.fixed.parallelism = ${lockstep.parallel}
-      junit.jupiter.execution.parallel.config.fixed.max-pool-size = ${lockstep.parallel}
-      junit.jupiter.execution.timeout.default = ${lockstep.timeout}
-      junit.jupiter.execution.timeout.beforeall.method.default = 20m
-      junit.jupiter.execution.timeout.thread.mode.default = SEPARATE_THREAD
-      junit.jupiter.execution.timeout.threaddump.enabled = true
-    </lockstep.junit>
   </properties>
 
   <dependencyManagement>
@@ -256,6 +230,11 @@
       <scope>test</scope>
     </dependency>
     <dependency>
+      <groupId>org.junit.platform</groupId>
+      <artifactId>junit-platform-launcher</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
       <groupId>org.awaitility</groupId>
       <artifactId>awaitility</artifactId>
       <scope>test</scope>
@@ -303,32 +282,11 @@
         </plugin>
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
-          <artifactId>maven-failsafe-plugin</artifactId>
-          <version>3.5.4</version>
-          <configuration>
-            <argLine>@{argLine} ${lockstep.jvm.flags} ${lockstep.jit} -XX:ReservedCodeCacheSize=240m</argLine>
-            <environmentVariables>
-              <LOCKSTEP_JAVA_OPTS>${lockstep.jit} ${lockstep.heap} ${lockstep.start}</LOCKSTEP_JAVA_OPTS>
-              <LOCKSTEP_GUEST_SOCKET>${project.build.directory}/no-libvirt</LOCKSTEP_GUEST_SOCKET>
-              <!-- No test cuts the power of etcd's drive, and a sync can wait for seconds behind the writes of other tests. -->
-              <ETCD_UNSAFE_NO_FSYNC>true</ETCD_UNSAFE_NO_FSYNC>
-            </environmentVariables>
-            <trimStackTrace>false</trimStackTrace>
-            <properties>
-              <configurationParameters>${lockstep.junit}</configurationParameters>
-            </properties>
-          </configuration>
-        </plugin>
-        <plugin>
-          <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-surefire-plugin</artifactId>
           <version>3.5.4</version>
           <configuration>
-            <argLine>@{argLine} ${lockstep.jvm.flags} ${lockstep.test.opens} ${lockstep.test.options}</argLine>
+            <argLine>${lockstep.jvm.flags} ${lockstep.test.opens} ${lockstep.jit}</argLine>
             <trimStackTrace>false</trimStackTrace>
-            <properties>
-              <configurationParameters>${lockstep.junit}</configurationParameters>
-            </properties>
           </configuration>
         </plugin>
         <plugin>
@@ -338,15 +296,15 @@
           <configuration>
             <fork>${compiler.fork}</fork>
             <showWarnings>true</showWarnings>
+            <compilerArgument>${compiler.checks}</compilerArgument>
+            <testCompilerArgument>${compiler.testChecks}</testCompilerArgument>
             <compilerArgs>
               <arg>-XDcompilePolicy=simple</arg>
               <!-- Otherwise each place that joins strings has code made for it when it is first passed, which slows the start. -->
               <arg>-XDstringConcat=inline</arg>
               <arg>--should-stop=ifError=FLOW</arg>
               <arg>-XDaddTypeAnnotationsToSymbol=true</arg>
-              <arg>${compiler.checks}</arg>
               <!-- path: a module of tests alone has no classes directory --><arg>-Xlint:all,-path</arg>
-              <arg>-Werror</arg>
               <arg>-J${lockstep.jit}</arg>
               <arg>-J-XX:+UseSerialGC</arg>
               <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.api=ALL-UNNAMED</arg>
@@ -424,6 +382,7 @@
       <properties>
         <compiler.fork>false</compiler.fork>
         <toolchain.useJdk>IfMatch</toolchain.useJdk>
+        <compiler.testChecks>-proc:none</compiler.testChecks>
         <lockstep.java>${java.home}/bin/java</lockstep.java>
       </properties>
     </profile>
@@ -440,51 +399,29 @@
       </properties>
     </profile>
     <profile>
-      <id>named-it</id>
-      <activation>
-        <property>
-          <name>it.test</name>
-        </property>
-      </activation>
-      <properties>
-        <excludedGroups/>
-      </properties>
-    </profile>
-    <profile>
-      <!-- ./verify runs the static checks and the tests marked @CpuOnly in a second Maven process, at the same time as the other tests. -->
+      <!-- it/check runs beside the build. Its findings are warnings, so that it continues with the next module. -->
       <id>checks</id>
       <properties>
-        <!-- Those tests run long enough to gain from C2, which compiles faster with less inlining. -->
-        <lockstep.test.options>-XX:MaxInlineLevel=4 -XX:FreqInlineSize=100 -XX:InlineSmallCode=1000 ${lockstep.heap}</lockstep.test.options>
+        <compiler.fork>false</compiler.fork>
+        <toolchain.useJdk>IfMatch</toolchain.useJdk>
+        <maven.compiler.failOnWarning>false</maven.compiler.failOnWarning>
       </properties>
       <build>
         <directory>${project.basedir}/target/checks</directory>
       </build>
     </profile>
     <profile>
-      <!-- The module "it" merges the results into one report. -->
+      <!-- ./verify loads the agent that it finds on a class path. The module "it" merges the results into one report. -->
       <id>coverage</id>
-      <build>
-        <plugins>
-          <plugin>
-            <groupId>org.jacoco</groupId>
-            <artifactId>jacoco-maven-plugin</artifactId>
-            <version>0.8.14</version>
-            <configuration>
-              <includes>
-                <include>dev/lockstep/**</include>
-              </includes>
-            </configuration>
-            <executions>
-              <execution>
-                <goals>
-                  <goal>prepare-agent</goal>
-                </goals>
-              </execution>
-            </executions>
-          </plugin>
-        </plugins>
-      </build>
+      <dependencies>
+        <dependency>
+          <groupId>org.jacoco</groupId>
+          <artifactId>org.jacoco.agent</artifactId>
+          <version>${jacoco.version}</version>
+          <classifier>runtime</classifier>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
     </profile>
     <profile>
       <!-- Who builds on the modules reads their sources and comments: `./package library`. -->

@@ -11,8 +11,6 @@
 
   <properties>
     <lockstep.module>dev.lockstep.block</lockstep.module>
-    <!-- Many of these tests wait for the disk or for QEMU's tools. -->
-    <lockstep.parallel>3</lockstep.parallel>
   </properties>
 
   <dependencies>

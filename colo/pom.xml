@@ -11,8 +11,6 @@
 
   <properties>
     <lockstep.module>dev.lockstep.colo</lockstep.module>
-    <!-- Many of these tests wait for time-outs. -->
-    <lockstep.parallel>3</lockstep.parallel>
   </properties>
 
   <dependencies>

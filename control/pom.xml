@@ -9,11 +9,6 @@
   <artifactId>control</artifactId>
   <description>The storage daemon: its monitor, and the nodes, exports and objects that commands change.</description>
 
-  <properties>
-    <!-- Many tests of this module wait for a timeout or a rate limit. -->
-    <lockstep.parallel>3</lockstep.parallel>
-  </properties>
-
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>

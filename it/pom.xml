@@ -9,12 +9,6 @@
   <artifactId>it</artifactId>
   <description>Whole-system tests and benchmarks against real peers and real faults.</description>
 
-  <properties>
-    <!-- These tests often wait. With more of them, each takes longer, and its guests and heartbeats use more CPU time. -->
-    <lockstep.parallel>3</lockstep.parallel>
-    <lockstep.order>dev.lockstep.it.LongestFirst</lockstep.order>
-  </properties>
-
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>
@@ -68,22 +62,6 @@
       <scope>test</scope>
     </dependency>
   </dependencies>
-  <build>
-    <plugins>
-      <plugin>
-        <groupId>org.apache.maven.plugins</groupId>
-        <artifactId>maven-failsafe-plugin</artifactId>
-        <executions>
-          <execution>
-            <goals>
-              <goal>integration-test</goal>
-              <goal>verify</goal>
-            </goals>
-          </execution>
-        </executions>
-      </plugin>
-    </plugins>
-  </build>
   <profiles>
     <profile>
       <id>coverage</id>
@@ -140,6 +118,7 @@
           <plugin>
             <groupId>org.jacoco</groupId>
             <artifactId>jacoco-maven-plugin</artifactId>
+            <version>${jacoco.version}</version>
             <executions>
               <execution>
                 <id>report</id>

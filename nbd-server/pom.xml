@@ -10,8 +10,6 @@
   <description>The NBD protocol: server, client, and the block device whose bytes are remote.</description>
 
   <properties>
-    <!-- Many tests of this module wait for a timeout or a rate limit. -->
-    <lockstep.parallel>3</lockstep.parallel>
     <lockstep.module>dev.lockstep.nbd</lockstep.module>
   </properties>
 

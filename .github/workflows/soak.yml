@@ -11,7 +11,7 @@ permissions:
 jobs:
   soak:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -46,5 +46,4 @@ jobs:
           name: test-reports-${{ matrix.part }}
           path: |
             target/*.txt
-            */target/surefire-reports
-            */target/failsafe-reports
+            target/logs

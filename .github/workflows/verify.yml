@@ -25,5 +25,4 @@ jobs:
         with:
           name: test-reports
           path: |
-            */target/surefire-reports
-            */target/failsafe-reports
+            target/logs

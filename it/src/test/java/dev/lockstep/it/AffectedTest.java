@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -15,6 +16,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests how `it/affected` selects the tests for `./verify --changed`.
+@Slow
 class AffectedTest {
     private static final String SYSTEM_TESTS = "it/src/test/java/dev/lockstep/it/";
 
@@ -31,7 +33,7 @@ class AffectedTest {
         "docs/library.md, LibraryGuideTest ApiTest InstallIT, ManualIT",
         "docs/monitoring/alerts.yml, MetricsIT, ManualIT",
         "it/api/exceptions.txt, ApiTest ReleasedFlagsTest ReleaseCompatibilityIT, PairIT",
-        "it/durations.txt, ShardsTest, PairIT",
+        "it/runs.txt, TiersTest, PairIT",
         SYSTEM_TESTS + "ImgIT.java, ImgIT, ImgCopyIT ApiTest",
         SYSTEM_TESTS + "Guide.java, SystemIT PackageIT, PairIT",
         "cluster/src/main/java/New.java, ReleasedFlagsTest ArchitectureTest ReleasedClusterIT ManualIT, SimulationTest PairIT",
@@ -47,7 +49,7 @@ class AffectedTest {
         Stream.of(omitted.split(" ")).forEach(name -> assertTrue(found.omit().contains(name), name + " need not run"));
     }
 
-    /// No source names `ClassTimer`, which JUnit loads as a service.
+    /// No source names `QuickPolling`, which JUnit loads as a service.
     @ParameterizedTest
     @ValueSource(
             strings = {
@@ -55,7 +57,7 @@ class AffectedTest {
                 "pom.xml",
                 "it/rigs/hosts",
                 "block-core/src/main/java/New.java",
-                "block-core/src/test/java/dev/lockstep/block/ClassTimer.java"
+                "block-core/src/test/java/dev/lockstep/block/QuickPolling.java"
             })
     void an_unknown_or_shared_file_selects_every_test(String path) {
         Selection found = select(path);

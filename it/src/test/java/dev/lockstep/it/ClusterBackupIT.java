@@ -84,8 +84,8 @@ class ClusterBackupIT {
             s3Client = tool;
             Map<String, String> environment = server.environment();
             Location vm1 = Location.parse("s3://backups/site/volumes/vm1", S3Settings.fromEnvironment(environment));
-            try (TestCluster old =
-                    TestCluster.withFastFailover(Files.createDirectory(directory.resolve("old")), "alpha", "bravo", "charlie")) {
+            try (TestCluster old = TestCluster.withFastFailover(
+                    Files.createDirectory(directory.resolve("old")), "alpha", "bravo", "charlie")) {
                 backup(old, "alpha", "schedule set --all --every 300d --keep-last 5 " + repo)
                         .expectSuccess();
                 old.join(old.configure("delta", 0, "key", old.etcd.arbiterOptions()));

@@ -104,7 +104,8 @@ class ClusterLimitsIT {
         VolumeStatus _ = cluster.awaitVolume(host, "vm1", it -> it.health() == VolumeStatus.Health.REBUILDING);
         await().atMost(TestSnapshots.TIMEOUT)
                 .during(Duration.ofSeconds(3))
-                .untilAsserted(() -> assertTrue(client.status().volumes().stream().noneMatch(VolumeStatus::settled)));
+                .untilAsserted(
+                        () -> assertTrue(client.status().volumes().stream().noneMatch(VolumeStatus::settled)));
 
         TestSettings.rebuildRate(client, 0);
         for (String name : List.of("vm1", "vm2", "vm3")) {

@@ -10,7 +10,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.parallel.Isolated;
 
 /// An emulated guest takes whole processors, so that it and any test beside it would exceed their time limits.
 class GuestIsolationTest {

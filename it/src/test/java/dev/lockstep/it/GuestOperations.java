@@ -77,7 +77,9 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
         await().during(outage)
                 .atMost(Host.TIMEOUT)
                 .pollInterval(Duration.ofSeconds(2))
-                .untilAsserted(() -> assertEquals(0, other.attempt(isListed("paused \\(service stopped\\) +" + host.name()))
+                .untilAsserted(() -> assertEquals(
+                        0,
+                        other.attempt(isListed("paused \\(service stopped\\) +" + host.name()))
                                 .exit()));
         host.run("systemctl start lockstep@cluster");
         assertContinued(host, boot, writer, "service");
@@ -95,7 +97,8 @@ record GuestOperations(List<Host> hosts, UefiGuest guest) {
         await().during(Duration.ofSeconds(140))
                 .atMost(Host.TIMEOUT)
                 .pollInterval(Duration.ofSeconds(5))
-                .untilAsserted(() -> assertEquals(0, host.attempt(runs(guest.name())).exit()));
+                .untilAsserted(
+                        () -> assertEquals(0, host.attempt(runs(guest.name())).exit()));
         assertEquals("running", host.run("virsh domstate " + guest.name()));
         hosts.forEach(each -> each.setConnected(true));
         assertContinued(host, boot, writer, "switch");

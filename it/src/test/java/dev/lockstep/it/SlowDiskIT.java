@@ -18,7 +18,7 @@ import org.junit.jupiter.api.io.TempDir;
 @NeedsPeers
 class SlowDiskIT {
     /// Longer than the heartbeat timeout.
-    private static final Duration STUCK_MIN = Duration.ofSeconds(2);
+    private static final Duration STUCK_MIN = Duration.ofSeconds(5);
 
     @TempDir
     Path directory;

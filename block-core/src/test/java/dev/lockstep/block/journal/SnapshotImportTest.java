@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -29,7 +28,6 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Copies and scrubs the snapshots of two replicas.
-@CpuOnly
 class SnapshotImportTest {
     private static final int SIZE = 24 * CLUSTER + 512;
     private static final String ANCHOR = "anchor";

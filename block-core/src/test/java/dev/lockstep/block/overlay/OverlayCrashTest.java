@@ -4,7 +4,6 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDeviceContract;
-import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -19,7 +18,6 @@ import org.junit.jupiter.api.Test;
 
 /// Tests the overlay's crash consistency across its map, data file and backing disk. After any power failure
 /// it must open, contain all flushed and preserved data, and contain nothing from before it was emptied.
-@CpuOnly
 class OverlayCrashTest {
     private static final int SECTOR = SECTOR_BYTES;
     private static final int CLUSTER_SECTORS = OverlayFiles.CLUSTER / SECTOR;

@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -21,7 +20,6 @@ import java.util.Set;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 
-@CpuOnly
 class PlannerTest {
     @Test
     void the_forecast_gives_the_only_spare_host_to_the_host_that_is_lost_first() {

@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -28,7 +27,6 @@ import org.junit.jupiter.params.provider.ValueSource;
 /// blocks.
 ///
 /// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history of a test and prints it.
-@CpuOnly
 class MemberSimulationTest {
     private static final int MOVES = 1_000;
     private static final long SEED = Seeds.get();

@@ -7,7 +7,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
-import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.machine.core.NodeState;
@@ -25,7 +24,6 @@ import org.junit.jupiter.params.provider.EnumSource;
 /// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history and prints it;
 /// `-Dlockstep.histories=10000000` soaks.
 @org.junit.jupiter.api.Order(1)
-@CpuOnly
 class SimulationTest {
     private static final int MOVES = 200;
     private static final long SEED = Seeds.get();

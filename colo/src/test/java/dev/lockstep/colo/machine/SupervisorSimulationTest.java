@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.block.CpuOnly;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
@@ -22,7 +21,6 @@ import org.junit.jupiter.api.Test;
 /// Simulates two supervisors on their pair under random faults. [SimulatedSupervisor] has the rules.
 ///
 /// `-Dlockstep.seed=N -Dlockstep.histories=1` replays one history and prints it.
-@CpuOnly
 class SupervisorSimulationTest {
     private static final int MOVES = 1_000;
     private static final long SEED = Seeds.get();

@@ -16,8 +16,9 @@ import org.junit.jupiter.api.Timeout;
 
 /// Runs random histories of the real cluster services. `docs/design/simulation.md` explains how to repeat one.
 class ClusterSimulationTest {
-    /// The first history of seed 1 is history 1.
-    private static final long FIRST = 1 + (Seeds.get() - 1) * 1_000_000;
+    /// The first history of seed 1 is history 1. Each batch of `it/runs.txt` has other histories.
+    private static final long FIRST =
+            1 + (Seeds.get() - 1) * 1_000_000 + (Long.getLong("lockstep.batch", 1) - 1) * 100_000;
 
     /// The rarest move succeeds in about 2 % of the histories, so a smaller batch may lack it by chance.
     private static final int HISTORIES_FOR_ALL_MOVES = 1000;

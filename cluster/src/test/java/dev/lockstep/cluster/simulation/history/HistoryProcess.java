@@ -92,7 +92,8 @@ final class HistoryProcess {
             if (process.waitFor() != 0 || outcomes.size() != count) {
                 // An exception would hide the failures of the batch's other JVMs.
                 long seed = first + outcomes.size();
-                String failure = "seed %d: the simulation has ended early: %s".formatted(seed, String.join("\n", lines));
+                String failure =
+                        "seed %d: the simulation has ended early: %s".formatted(seed, String.join("\n", lines));
                 return Stream.concat(outcomes.stream(), Stream.of(new Outcome(seed, "", failure, List.of())))
                         .toList();
             }
