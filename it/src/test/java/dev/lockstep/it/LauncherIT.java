@@ -17,6 +17,7 @@ import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the launcher shell script.
@@ -176,8 +177,30 @@ class LauncherIT {
         Files.delete(link);
     }
 
+    @ParameterizedTest
+    @CsvSource({
+        "--version, '', tool",
+        "copy nbd://a b, '', tool",
+        "copy nbds://a b, '', default",
+        "img create -o key-secret=s a, '', default",
+        "daemon --object tls-creds-psk, '', daemon",
+        "colo node, '', pair",
+        "cluster serve, '', host host-g1",
+        "cluster serve, -XX:+UseSerialGC, host host-other-gc"
+    })
+    void the_command_line_selects_the_option_files(String command, String options, String files) throws IOException {
+        String script = "LOCKSTEP_JAVA_OPTS=" + options + " \"$0\" " + command;
+        List<String> names = commandLine("bash", "-c", script, LAUNCHER.toString()).stream()
+                .filter(word -> word.startsWith("@"))
+                .map(word -> word.replaceAll(".*/|\\.options", ""))
+                .toList();
+        assertEquals("java " + files, String.join(" ", names));
+    }
+
     private static List<String> options(List<String> commandLine) {
-        return commandLine.stream().filter(word -> word.startsWith("-X")).toList();
+        return commandLine.stream()
+                .filter(word -> word.startsWith("-X") || word.startsWith("@"))
+                .toList();
     }
 
     @ParameterizedTest

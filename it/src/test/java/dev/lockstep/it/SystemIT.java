@@ -131,7 +131,7 @@ class SystemIT {
             home=old/usr/lib/lockstep
             rm -r $home/cli/target/* old/usr/{libexec,share/polkit-1,lib/systemd/system/*}
             cp -a "$release"/cli/target/{lockstep.jar,lib,native} $home/cli/target
-            cp "$release"/cli/src/build/{toolchain.sh,java.options} $home/cli/src/build
+            cp -r "$release"/cli/src/build $home/cli/src
             cp "$release"/lockstep $home
             cp "$release"/packaging/lockstep@.service old/usr/lib/systemd/system
             cp "$release"/packaging/{postinst,prerm,postrm} old/DEBIAN
