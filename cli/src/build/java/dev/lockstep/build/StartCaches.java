@@ -97,6 +97,8 @@ final class StartCaches {
             + " --export unix:host.export --control unix:host.control --etcd etcd://@etcd";
 
     private static final List<String> MONITOR = List.of(
+            "--help",
+            "--version",
             "volume list --monitor unix:host.control",
             "volume list --json --monitor unix:host.control",
             "guest list --monitor unix:host.control",

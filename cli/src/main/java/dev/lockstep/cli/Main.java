@@ -31,6 +31,7 @@ import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.StandardStreams;
 import dev.lockstep.cli.vm.VmCommand;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.Callable;
 import picocli.AutoComplete;
 import picocli.CommandLine;
@@ -121,7 +122,7 @@ public final class Main implements Callable<Integer> {
     }
 
     static int execute(String... arguments) {
-        CommandLine commandLine = commandLine(arguments);
+        CommandLine commandLine = arguments.length == 0 ? commandLine(HELP) : commandLine(arguments);
         CommandLine used = commandLine.getSubcommands().get(arguments.length == 0 ? "" : arguments[0]);
         if (used == null) {
             return commandLine.execute(arguments);
@@ -152,14 +153,19 @@ public final class Main implements Callable<Integer> {
     }
 
     /// Builds the command tree. Building a command loads many classes, so if the first argument
-    /// names a command, only that one is built.
+    /// names a command, only that one is built. Otherwise the commands that no argument names are only
+    /// summaries. Without arguments, and for the completion script, the tree is complete.
     static CommandLine commandLine(String... arguments) {
         CommandLine commandLine = new CommandLine(new Main());
         String first = arguments.length == 0 ? "" : arguments[0];
         String second = arguments.length < 2 ? "" : arguments[1];
         boolean single = (COMMANDS.contains(first) && !first.equals(HELP)) || first.equals(STORAGE_DAEMON);
-        (single ? List.of(first) : COMMANDS)
-                .forEach(name -> commandLine.addSubcommand(name, command(name, single ? second : "")));
+        List<String> needed = arguments.length == 0 || first.equals(COMPLETION) ? COMMANDS : List.of(arguments);
+        for (String name : single ? List.of(first) : COMMANDS) {
+            if (needed.contains(name)) {
+                commandLine.addSubcommand(name, command(name, single ? second : ""));
+            }
+        }
         if (first.equals(COMPLETION)) {
             commandLine.addSubcommand(COMPLETION, new AutoComplete.GenerateCompletion());
         }
@@ -173,6 +179,11 @@ public final class Main implements Callable<Integer> {
                 .setExecutionStrategy(Main::run);
         configure(commandLine);
         if (!single) {
+            for (String name : COMMANDS) {
+                if (!needed.contains(name)) {
+                    commandLine.addSubcommand(name, summary(name));
+                }
+            }
             CommandGroups.install(commandLine);
         }
         return commandLine;
@@ -201,6 +212,40 @@ public final class Main implements Callable<Integer> {
             case "agent" -> new AgentCommand();
             case "demo" -> new DemoCommand();
             case HELP -> new HelpCommand();
+            default -> throw new IllegalArgumentException(name);
+        };
+    }
+
+    /// Returns a placeholder that has only the description of a command, for the list in the help.
+    private static CommandSpec summary(String name) {
+        Command command = Objects.requireNonNull(type(name).getAnnotation(Command.class));
+        CommandSpec summary = CommandSpec.create();
+        summary.usageMessage().description(command.description());
+        return summary;
+    }
+
+    private static Class<?> type(String name) {
+        return switch (name) {
+            case "nbd" -> NbdCommand.class;
+            case "info" -> InfoCommand.class;
+            case "copy" -> CopyCommand.class;
+            case "img" -> ImgCommand.class;
+            case "io" -> IoCommand.class;
+            case "daemon" -> DaemonCommand.class;
+            case "ctl" -> CtlCommand.class;
+            case "top" -> TopCommand.class;
+            case "backup" -> BackupCommand.class;
+            case "cluster" -> ClusterCommand.class;
+            case "volume" -> VolumeCommand.class;
+            case "snapshot" -> SnapshotCommand.class;
+            case "guest" -> GuestCommand.class;
+            case "csi" -> CsiCommand.class;
+            case "colo" -> ColoCommand.class;
+            case "vm" -> VmCommand.class;
+            case "hub" -> HubCommand.class;
+            case "agent" -> AgentCommand.class;
+            case "demo" -> DemoCommand.class;
+            case HELP -> HelpCommand.class;
             default -> throw new IllegalArgumentException(name);
         };
     }

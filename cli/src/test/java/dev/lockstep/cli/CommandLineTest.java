@@ -71,6 +71,26 @@ class CommandLineTest {
     }
 
     @Test
+    void the_help_from_summaries_equals_that_of_the_complete_tree() {
+        CommandLine complete = Main.commandLine();
+        assertEquals(complete.getUsageMessage(), Main.commandLine("--help").getUsageMessage());
+        complete.getSubcommands().forEach((name, command) -> {
+            CommandLine program = Main.commandLine("help", name);
+            CommandLine named = Objects.requireNonNull(program.getSubcommands().get(name));
+            assertEquals(command.getUsageMessage(), named.getUsageMessage());
+        });
+    }
+
+    @Test
+    void help_and_version_build_no_command() {
+        for (String option : List.of("--help", "--version")) {
+            for (CommandLine command : Main.commandLine(option).getSubcommands().values()) {
+                assertEquals(List.of(), command.getCommandSpec().options(), command.getCommandName());
+            }
+        }
+    }
+
+    @Test
     void every_released_option_still_exists() throws IOException {
         List<CommandLine> commands = new ArrayList<>();
         collect(Main.commandLine(), commands);
