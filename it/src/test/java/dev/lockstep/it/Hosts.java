@@ -15,19 +15,22 @@ record Hosts(Path directory) implements AutoCloseable {
     /// The directory of hosts that outlive the tests, for which `dist/` is used as it is; null if there is none.
     private static final @Nullable String KEPT = System.getProperty("lockstep.hosts");
 
-    private static boolean packaged = KEPT != null;
-
-    /// Builds the package and the archive in `dist/`, once for all tests. The build could take both cores, so it has a
-    /// lower priority than the servers of other tests.
-    static synchronized void buildPackage() {
-        if (!packaged) {
-            Peer.run(
-                            shell("renice -n 3 $$; rm -f dist/lockstep[-_]*; "
-                                    + Guide.read("install").get("./package")),
-                            LIMIT.multipliedBy(2))
-                    .expectSuccess();
-            packaged = true;
+    /// Builds the package and the archive in `dist/` from the existing jars, once for each build and all JVMs. That
+    /// could take both cores, so it has a lower priority than the servers of other tests.
+    static void buildPackage() {
+        if (KEPT != null) {
+            return;
         }
+        String script = """
+            mkdir -p dist; exec 9>dist/.lock; flock 9
+            if [ -e dist/.stamp ] && compgen -G 'dist/lockstep_*.deb'; then
+              newer=$(find cli/target/built.stamp csi/target/*.jar cli/src/build lockstep package packaging -newer dist/.stamp)
+              [ -n "$newer" ] || exit 0
+            fi
+            renice -n 3 $$; rm -f dist/.stamp dist/lockstep[-_]*; touch dist/.started
+            %s
+            mv dist/.started dist/.stamp""".formatted(Guide.read("install").get("./package"));
+        Peer.run(shell(script), LIMIT.multipliedBy(2)).expectSuccess();
     }
 
     /// Boots hosts that have the package in `dist/` and a [CounterGuest] as `guest.qcow2`, both in root's home.

@@ -37,6 +37,7 @@ class PackageIT {
         assertTrue(demo.contains("no acknowledged write was lost"), demo);
         ClusterDemoIT.assertReadable(demo);
         assertTrue(run("nbd", "--run", "readlink /proc/$PPID/exe", "null-co://").contains("runtime"));
+        assertTrue(run("nbd", "--run", "cat /proc/$PPID/maps", "null-co://").contains("/nbd.aot"));
         // A class that the runtime lacks is searched for in all jars, which slows start-up.
         assertFalse(Files.readString(directory.resolve("exceptions")).contains("ClassNotFoundException"));
         Path page = directory.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");
