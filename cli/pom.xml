@@ -10,8 +10,7 @@
   <description>The command line: the program.</description>
 
   <properties>
-    <!-- The time of built.stamp, in milliseconds since 1970. -1 is the present. -->
-    <lockstep.stamp>-1</lockstep.stamp>
+    <lockstep.training.skip>false</lockstep.training.skip>
   </properties>
 
   <dependencies>
@@ -83,7 +82,7 @@
             </goals>
             <configuration>
               <executable>${lockstep.java}</executable>
-              <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/CacheableJars.java" "${project.build.directory}/lib"</commandlineArgs>
+              <commandlineArgs>-XX:TieredStopAtLevel=1 "${project.basedir}/src/build/java/dev/lockstep/build/CacheableJars.java" "${project.build.directory}/lib"</commandlineArgs>
             </configuration>
           </execution>
           <execution>
@@ -94,7 +93,8 @@
             </goals>
             <configuration>
               <executable>${lockstep.java}</executable>
-              <commandlineArgs>"${project.basedir}/src/build/java/dev/lockstep/build/StartCaches.java" "${project.build.directory}/start" "@${project.basedir}/src/build/java.options" ${lockstep.jit} -Djava.library.path="${project.build.directory}/native/META-INF/native" -cp "${project.build.directory}/lockstep.jar:${project.build.directory}/lib/*"</commandlineArgs>
+              <commandlineArgs>-XX:TieredStopAtLevel=1 "${project.basedir}/src/build/java/dev/lockstep/build/StartCaches.java" "${project.basedir}"</commandlineArgs>
+              <skip>${lockstep.training.skip}</skip>
               <outputFile>${project.build.directory}/start/caches.log</outputFile>
               <successCodes>
                 <successCode>0</successCode>
@@ -117,8 +117,10 @@
             </goals>
             <configuration>
               <target>
-                <delete dir="${project.build.directory}/lib" />
+                <!-- This also stops a training in the background, which may add a file during the first attempt. -->
+                <delete dir="${project.build.directory}/start" quiet="true" />
                 <delete dir="${project.build.directory}/start" />
+                <delete dir="${project.build.directory}/lib" />
               </target>
             </configuration>
           </execution>
@@ -129,8 +131,9 @@
               <goal>run</goal>
             </goals>
             <configuration>
-              <target>
-                <touch file="${project.build.directory}/built.stamp" millis="${lockstep.stamp}" />
+              <target xmlns:if="ant:if">
+                <touch file="${project.build.directory}/start/pending" mkdirs="true" if:true="${lockstep.training.skip}" />
+                <touch file="${project.build.directory}/built.stamp" />
               </target>
             </configuration>
           </execution>
@@ -140,7 +143,7 @@
   </build>
   <profiles>
     <profile>
-      <!-- Omits the start-up caches. The stamp is then older than the sources, so the launcher's next start completes the build. -->
+      <!-- Omits the start-up caches. The launcher's next start finds target/start/pending, and trains them in the background. -->
       <id>no-caches</id>
       <activation>
         <property>
@@ -149,8 +152,7 @@
         </property>
       </activation>
       <properties>
-        <exec.skip>true</exec.skip>
-        <lockstep.stamp>0</lockstep.stamp>
+        <lockstep.training.skip>true</lockstep.training.skip>
       </properties>
     </profile>
     <profile>

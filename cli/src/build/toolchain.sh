@@ -98,8 +98,14 @@ download_jdk() (
 # Sets `maven` to a Maven that runs on `jdk`. Prefers an installed Maven 3.8 or 3.9, which has the user's mirror and proxy settings and needs no
 # download. Otherwise the Maven wrapper downloads one.
 need_maven() {
+  # Maven runs for too short a time to gain from the C2 compiler. Without C2, the code cache would have only 48 MiB.
+  local tuning="-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m -XX:MetaspaceSize=128m -XX:+UseTransparentHugePages -Xlog:pagesize=off"
+  # The JVM rejects a second collector, and an initial heap above the maximum.
+  local given="${MAVEN_OPTS:-} ${JAVA_TOOL_OPTIONS:-} ${JDK_JAVA_OPTIONS:-}"
+  [[ $given == *+Use*GC* ]] || tuning+=" -XX:+UseSerialGC"
+  [[ $given == *-Xmx* ]] || tuning+=" -Xms640m"
   # Without jansi.noreset, Maven prints an escape sequence on exit, even if its output is not a terminal.
-  export JAVA_HOME=$jdk MAVEN_OPTS="--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow -Djansi.noreset=true ${MAVEN_OPTS:-}"
+  export JAVA_HOME=$jdk MAVEN_OPTS="--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow -Djansi.noreset=true $tuning ${MAVEN_OPTS:-}"
   maven=mvn
   [[ ! $(mvn --version 2>/dev/null) =~ Maven\ 3\.[89]\. ]] || return 0
   local release dists

@@ -88,10 +88,10 @@ final class CacheableJars {
     }
 
     private static void upgrade(Path jar) throws IOException {
-        Map<String, byte[]> entries = entries(jar);
-        if (entries.entrySet().stream().noneMatch(e -> isOld(e.getKey(), e.getValue()))) {
+        if (!hasOldClasses(jar)) {
             return;
         }
+        Map<String, byte[]> entries = entries(jar);
         Path upgraded = jar.resolveSibling(jar.getFileName() + ".upgraded");
         try (URLClassLoader loader = new URLClassLoader(new URL[] {jar.toUri().toURL()});
                 JarOutputStream output = new JarOutputStream(Files.newOutputStream(upgraded))) {
@@ -104,6 +104,19 @@ final class CacheableJars {
             }
         }
         Files.move(upgraded, jar, StandardCopyOption.REPLACE_EXISTING);
+    }
+
+    /// Reads only the first ordinary class, because a library is compiled for one version.
+    private static boolean hasOldClasses(Path jar) throws IOException {
+        try (JarFile file = new JarFile(jar.toFile())) {
+            for (JarEntry entry : file.stream().toList()) {
+                // A hyphen marks META-INF, module-info and package-info.
+                if (entry.getName().endsWith(CLASS) && !entry.getName().contains("-")) {
+                    return isOld(entry.getName(), file.getInputStream(entry).readAllBytes());
+                }
+            }
+            return false;
+        }
     }
 
     private static Map<String, byte[]> entries(Path jar) throws IOException {

@@ -6,7 +6,6 @@ import java.io.RandomAccessFile;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
@@ -29,16 +28,20 @@ import java.util.stream.Stream;
 /// cache are loaded at every start. The families are the NBD server, the tools with and without
 /// NBD, replication servers, the daemon, monitor clients, and backups.
 ///
-/// The build runs this source file after packaging: `java StartCaches.java DIRECTORY OPTION...`,
-/// with the JVM options that the launcher uses. The caches are `DIRECTORY/*.aot`. The program works
-/// without them, so a failure here is logged and does not fail the build.
+/// Maven, `train-caches` and `./package` run this source file: `java StartCaches.java CLI`, with the
+/// directory of the module `cli`. The caches are `CLI/target/start/*.aot`. The exit status is 1 if one
+/// is missing; the program then only starts more slowly.
+///
+/// The JVM does not detect a cache built from other jars of the same names. A build therefore deletes
+/// `target/start` before it replaces a jar. Unfinished caches are in a subdirectory with a unique name,
+/// so a training of the old jars cannot publish them afterwards.
 final class StartCaches {
     private static final int DISK_BYTES = 4 << 20;
 
     /// Generous, because a busy machine may need minutes.
     private static final long LIMIT_SECONDS = 600;
 
-    private static final long POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(10);
+    private static final long POLL_NANOS = TimeUnit.MILLISECONDS.toNanos(50);
 
     private static final Pattern PLACEHOLDER = Pattern.compile("@[a-z.]+");
     private static final String LOOPBACK = "127.0.0.1";
@@ -122,31 +125,56 @@ final class StartCaches {
     private final List<String> options;
     private final Map<String, String> addresses = new HashMap<>();
     private final Path directory;
+    private final Path unfinished;
 
-    private StartCaches(Path target, List<String> options, Path directory) {
-        this.target = target;
-        this.options = options;
-        this.directory = directory;
+    private boolean complete = true;
+
+    private StartCaches(Path cli) throws IOException {
+        Path build = cli.resolve("target");
+        target = build.resolve("start");
+        options = List.of(
+                "@" + cli.resolve("src/build/java.options"),
+                "-XX:TieredStopAtLevel=1",
+                "-XX:+UseTransparentHugePages",
+                "-Djava.library.path=" + build.resolve("native/META-INF/native"),
+                "-cp",
+                build + "/lockstep.jar:" + build + "/lib/*");
+        unfinished = Files.createTempDirectory(target, "training");
+        directory = Files.createTempDirectory("lockstep-rehearsal");
     }
 
     /// Builds the caches.
     public static void main(String[] arguments) throws IOException, InterruptedException {
-        List<String> given = List.of(arguments);
-        Path target = Path.of(given.getFirst()).toAbsolutePath();
-        Path directory = Files.createTempDirectory("lockstep-rehearsal");
-        try {
-            new StartCaches(target, given.subList(1, given.size()), directory).make();
-        } finally {
-            try (Stream<Path> left = Files.walk(directory)) {
+        StartCaches caches = new StartCaches(Path.of(arguments[0]).toAbsolutePath());
+        Runtime.getRuntime().addShutdownHook(new Thread(caches::cleanUp));
+        Thread.ofPlatform().daemon().start(caches::exitWhenBuildIsDeleted);
+        caches.make();
+        System.exit(caches.complete ? 0 : 1);
+    }
+
+    private void exitWhenBuildIsDeleted() {
+        while (Files.exists(unfinished)) {
+            LockSupport.parkNanos(POLL_NANOS);
+        }
+        System.exit(1);
+    }
+
+    /// Kills the training runs that are left, and deletes their files. Holds the lock of [#launch].
+    private synchronized void cleanUp() {
+        ProcessHandle.current().descendants().forEach(ProcessHandle::destroyForcibly);
+        ProcessHandle.current().children().forEach(child -> child.onExit().join());
+        for (Path root : List.of(directory, unfinished)) {
+            try (Stream<Path> left = Files.walk(root)) {
                 for (Path file : left.toList().reversed()) {
                     Files.delete(file);
                 }
+            } catch (IOException e) {
+                System.out.println("cannot delete " + root + ": " + e);
             }
         }
     }
 
     private void make() throws IOException, InterruptedException {
-        dropOld();
         makeDisk("disk");
         makeDisk("a");
         makeDisk("b");
@@ -158,23 +186,23 @@ final class StartCaches {
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
         Process node = start("pair", List.of(NODE.formatted("a", "b")));
         Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
-        Process host = launch("host", List.of("-XX:TieredStopAtLevel=1"), List.of(HOST));
+        Process host = launch("host", List.of(), List.of(HOST));
         if (listens(server, "socket")) {
             Process images = start("images", IMAGES);
             keep("tools", start("tools", TOOLS));
             keep("images", images);
         }
-        server.destroy();
+        stop(server);
         if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp") && listens(host, "host.control")) {
             Process backups = start("backup", BACKUP);
-            await(launch("roles", List.of("-XX:TieredStopAtLevel=1"), ROLE_CHANGES));
+            await(launch("roles", List.of(), ROLE_CHANGES));
             keep("backup", backups);
             keep("monitor", start("monitor", MONITOR));
         }
-        node.destroy();
-        peer.destroy();
-        daemon.destroy();
-        host.destroy();
+        stop(node);
+        stop(peer);
+        stop(daemon);
+        stop(host);
         keep("daemon", daemon);
         keep("nbd", server);
         keep("pair", node);
@@ -182,14 +210,9 @@ final class StartCaches {
         await(host);
     }
 
-    /// Removes the old caches first. The JVM does not detect a cache built from other jars of the
-    /// same names, and would mix their classes.
-    private void dropOld() throws IOException {
-        try (DirectoryStream<Path> old = Files.newDirectoryStream(target, "*.aot")) {
-            for (Path cache : old) {
-                Files.delete(cache);
-            }
-        }
+    /// Sends SIGTERM. [Process#destroy] would also close the standard input, which halts a training run.
+    private static void stop(Process server) {
+        server.toHandle().destroy();
     }
 
     private void makeDisk(String name) throws IOException {
@@ -232,15 +255,16 @@ final class StartCaches {
             LockSupport.parkNanos(POLL_NANOS);
         }
         System.out.println("the server of '" + socket + "' does not listen");
+        complete = false;
         return false;
     }
 
     /// Starts a training run, which writes a cache when it ends.
     private Process start(String name, List<String> commands) throws IOException {
-        return launch(name, List.of("-XX:AOTCacheOutput=" + target.resolve(name + ".new")), commands);
+        return launch(name, List.of("-XX:AOTCacheOutput=" + unfinished.resolve(name)), commands);
     }
 
-    private Process launch(String name, List<String> moreOptions, List<String> commands) throws IOException {
+    private synchronized Process launch(String name, List<String> moreOptions, List<String> commands) throws IOException {
         List<String> line = new ArrayList<>();
         line.add(Path.of(runtime, "bin", "java").toString());
         line.addAll(options);
@@ -248,8 +272,10 @@ final class StartCaches {
         line.add("dev.lockstep.cli.Rehearsal");
         commands.forEach(command -> line.add(withAddresses(command)));
         File log = target.resolve(name + ".log").toFile();
-        return new ProcessBuilder(line)
-                .directory(directory.toFile())
+        ProcessBuilder builder = new ProcessBuilder(line);
+        // The host must not reach the guests of an installed Lockstep.
+        builder.environment().put("LOCKSTEP_GUEST_SOCKET", directory.resolve("no-libvirt").toString());
+        return builder.directory(directory.toFile())
                 .redirectErrorStream(true)
                 .redirectOutput(log)
                 .start();
@@ -266,14 +292,15 @@ final class StartCaches {
 
     /// Replaces a cache atomically. Running processes keep the old file.
     private void keep(String name, Process rehearsal) throws IOException, InterruptedException {
-        Path made = target.resolve(name + ".new");
+        Path made = unfinished.resolve(name);
         if (!await(rehearsal)) {
             Files.deleteIfExists(made);
         }
         if (Files.exists(made)) {
-            Files.move(made, target.resolve(name + ".aot"), StandardCopyOption.REPLACE_EXISTING);
+            Files.move(made, target.resolve(name + ".aot"), StandardCopyOption.ATOMIC_MOVE);
         } else {
             System.out.println(name + ": no cache was made, see " + name + ".log");
+            complete = false;
         }
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.cli;
 
+import java.io.IOException;
 import java.util.regex.Pattern;
 
 /// The training run for the AOT caches: runs typical commands so that the JVM loads and links their
@@ -10,8 +11,19 @@ final class Rehearsal {
 
     private Rehearsal() {}
 
+    /// Standard input is a pipe from the process that directs the training. No server may outlive that process.
+    private static void haltAtEndOfInput() {
+        try {
+            byte[] _ = System.in.readAllBytes();
+        } catch (IOException _) {
+            // A failed pipe has ended too.
+        }
+        Runtime.getRuntime().halt(1);
+    }
+
     /// Runs the commands in order. The last one runs through [Main#main] and ends the process.
     public static void main(String[] commands) {
+        Thread _ = Thread.ofPlatform().daemon().start(Rehearsal::haltAtEndOfInput);
         for (int at = 0; at < commands.length; at++) {
             String[] words = SPACE.splitAsStream(commands[at])
                     .map(word -> word.replace('_', ' '))

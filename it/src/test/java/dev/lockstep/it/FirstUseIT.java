@@ -1,5 +1,6 @@
 package dev.lockstep.it;
 
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -28,6 +29,7 @@ class FirstUseIT {
     private static final String TOOLCHAIN = "cli/src/build/toolchain.sh";
     private static final String WRAPPER = ".mvn/wrapper/maven-wrapper.properties";
     private static final String BUILDS = "builds.log";
+    private static final String PENDING = "cli/target/start/pending";
 
     /// A script that creates the outputs of a build.
     private static final String BUILD =
@@ -60,7 +62,7 @@ class FirstUseIT {
             Files.createFile(home.resolve(module).resolve("pom.xml"));
         }
         Files.createFile(home.resolve("pom.xml"));
-        for (String file : List.of("lockstep", "mvnw", TOOLCHAIN, WRAPPER)) {
+        for (String file : List.of("lockstep", "mvnw", "cli/src/build/train-caches", TOOLCHAIN, WRAPPER)) {
             Files.createDirectories(home.resolve(file).getParent());
             Files.copy(Lockstep.ROOT.resolve(file), home.resolve(file));
         }
@@ -94,6 +96,79 @@ class FirstUseIT {
         Files.setLastModifiedTime(source, FileTime.from(Instant.now().plusSeconds(60)));
         run().expectSuccess();
         assertEquals(2, builds());
+    }
+
+    @Test
+    void the_build_shows_its_steps_and_errors() throws IOException {
+        program("mvn", MAVEN + """
+            3.9.9
+            echo '[INFO] Building block-core 1.0   [1/9]'
+            echo '[INFO] Compiling 545 source files'
+            echo '[ERROR] A.java: missing symbol'; exit 1""");
+        Peer.Result result = run();
+        assertEquals(1, result.exit());
+        assertTrue(result.errors().endsWith("""
+            lockstep: building block-core (1 of 9)
+            [ERROR] A.java: missing symbol
+            lockstep: the build failed, see above
+            """), result.errors());
+    }
+
+    @Test
+    void one_training_runs_in_the_background_without_the_callers_descriptors() throws IOException {
+        stubTraining("echo $(nice) $NOTIFY_SOCKET >seen; timeout 60 sh -c 'until [ -e go ]; do sleep 0.1; done'");
+        shell("NOTIFY_SOCKET=socket flock held ./lockstep 2>&1 | cat; flock --nonblock held ./lockstep");
+        assertTrue(Files.exists(home.resolve(PENDING)));
+        Files.createFile(home.resolve(PENDING).resolveSibling("go"));
+        await().atMost(Duration.ofMinutes(1)).until(() -> !Files.exists(home.resolve(PENDING)));
+        assertEquals("19\n", Files.readString(home.resolve(PENDING).resolveSibling("seen")));
+        assertEquals(1, trainings());
+        assertEquals(1, builds());
+    }
+
+    @Test
+    void a_training_that_fails_is_tried_three_times() throws IOException {
+        stubTraining("exit 1");
+        shell("for i in 1 2 3 4; do LOCKSTEP_TRAINING=wait ./lockstep; done");
+        assertEquals(3, trainings());
+    }
+
+    @Test
+    void a_killed_training_is_repeated() throws IOException {
+        stubTraining("[ -e killed ] || { touch killed; kill -9 $PPID; }");
+        shell("for i in 1 2 3; do LOCKSTEP_TRAINING=wait ./lockstep; done");
+        assertEquals(2, trainings());
+    }
+
+    @Test
+    void the_training_of_an_earlier_build_does_not_count_for_the_next() throws IOException {
+        stubTraining("cd ..; rm -r start; mkdir start; touch start/pending");
+        shell("LOCKSTEP_TRAINING=wait ./lockstep");
+        assertTrue(Files.exists(home.resolve(PENDING)));
+    }
+
+    @Test
+    void the_training_can_be_disabled() throws IOException {
+        stubTraining("");
+        shell("LOCKSTEP_TRAINING=off ./lockstep; LOCKSTEP_NO_BUILD=1 LOCKSTEP_TRAINING=wait ./lockstep");
+        assertEquals(0, trainings());
+    }
+
+    /// Makes the build leave the caches to be trained, and the training run a script in their directory.
+    private void stubTraining(String commands) throws IOException {
+        program("mvn", MAVEN + "3.9.9; " + BUILD + "; mkdir cli/target/start; touch cli/target/runs " + PENDING);
+        // On a busy machine, a process of the idle class might not run in time.
+        program("chrt", "");
+        script(home.resolve("jdk/bin/java"), "case $* in *StartCaches*) echo >>../runs; " + commands + " ;; esac");
+    }
+
+    private int trainings() throws IOException {
+        return Files.readAllLines(home.resolve("cli/target/runs")).size();
+    }
+
+    private void shell(String commands) {
+        Peer.run(builder().command("bash", "-ec", commands), Duration.ofMinutes(1))
+                .expectSuccess();
     }
 
     @Test
@@ -240,6 +315,7 @@ class FirstUseIT {
         environment.put("HOME", user.toString());
         environment.put("PATH", home.resolve("bin") + ":" + environment.get("PATH"));
         environment.remove("LOCKSTEP_NO_BUILD");
+        environment.remove("LOCKSTEP_TRAINING");
         environment.remove("MVNW_REPOURL");
         environment.remove("MAVEN_USER_HOME");
         return builder;

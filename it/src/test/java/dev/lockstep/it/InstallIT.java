@@ -210,6 +210,8 @@ class InstallIT {
     private static String shell(Path directory, String commands) {
         ProcessBuilder shell = new ProcessBuilder("bash", "-ec", commands).directory(directory.toFile());
         shell.environment().remove("LOCKSTEP_NO_BUILD");
+        // A training in the background could outlive the test.
+        shell.environment().put("LOCKSTEP_TRAINING", "off");
         return Peer.run(shell, Duration.ofMinutes(8)).expectSuccess().output();
     }
 }
