@@ -69,8 +69,8 @@ class ClusterUpgradeIT {
 
     /// @param format the newest catalog format that the release supports
     @ParameterizedTest
-    @CsvSource(Releases.PREVIOUS + ", 2")
-    @SoakSource("ab7866c3, 1")
+    @CsvSource(Releases.PREVIOUS + ", 3")
+    @SoakSource({"ab7866c3, 1", "8b517ea5, 2"})
     @Timeout(value = 15, unit = TimeUnit.MINUTES)
     void a_rolling_upgrade_fails_and_loses_no_write(String release, int format) throws Exception {
         Path released = Releases.launcher(release);
@@ -87,7 +87,7 @@ class ClusterUpgradeIT {
 
             for (String host : HOSTS) {
                 if (host.equals("c")) {
-                    // No checksums are computed before the last host is upgraded.
+                    // Before format 3, the block has no checksum until the last host is upgraded.
                     Rot.flip(rotten, SIZE / 2);
                 }
                 // The guest's requests are forwarded by an old host, by a new one, and then by the one that restarts.
@@ -111,6 +111,11 @@ class ClusterUpgradeIT {
                 if (host.equals("a") && format > 1) {
                     writeDuringDowngrade(released);
                 }
+            }
+            if (format >= 3) {
+                // No missing checksum makes the cluster read the block.
+                assertEquals(ByteBuffer.wrap(Arrays.copyOf(data, SIZE)), read("b", "vm8"));
+                scrub("vm8");
             }
             checkChecksums(rotten);
             for (String host : HOSTS) {
@@ -147,7 +152,7 @@ class ClusterUpgradeIT {
         restart(CURRENT, "a");
     }
 
-    /// Checks that every block gets a checksum, that earlier rot gets none, and that nothing else counts as damage.
+    /// Checks that every block gets a checksum, that the rot is repaired, and that nothing else counts as damage.
     private void checkChecksums(Path rotten) throws IOException {
         awaitStatus(
                 "a",
@@ -163,6 +168,15 @@ class ClusterUpgradeIT {
         }
         awaitStatus(
                 "a", it -> it.path("hosts").findValuesAsText("repairedBlocks").equals(List.of("0", "1", "0")));
+    }
+
+    private void scrub(String volume) {
+        for (long offset = 0; offset < SIZE; ) {
+            String arguments = "{\"name\": \"%s\", \"offset\": %d, \"repair\": true}".formatted(volume, offset);
+            offset = execute("a", "volume-verify", arguments)
+                    .required("endBytes")
+                    .asLong();
+        }
     }
 
     private void restart(Path launcher, String host) {
@@ -206,7 +220,21 @@ class ClusterUpgradeIT {
             } else {
                 checkSnapshotAndClone(coordinator);
             }
+            if (releasedFormat >= 3) {
+                checkClaim(coordinator, coordinator.equals("a") ? "c" : "a");
+            }
         }
+    }
+
+    /// Checks that a host of the other release respects a claim.
+    private void checkClaim(String holder, String other) {
+        JsonNode _ = execute(holder, "volume-claim", "{\"name\": \"vm8\"}");
+        try (Monitor monitor = new Monitor("unix:" + directory.resolve(other + ".mon"))) {
+            String refusal =
+                    monitor.attempt("volume-claim", "{\"name\": \"vm8\"}").toString();
+            assertTrue(refusal.contains("it is held by " + holder), refusal);
+        }
+        JsonNode _ = execute(other, "volume-release", "{\"name\": \"vm8\"}");
     }
 
     private void checkSnapshotAndClone(String coordinator) throws IOException {

@@ -26,11 +26,11 @@ import java.util.Map;
 import java.util.function.Function;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.FieldSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// Starts each kind of server on files that a release wrote, and checks the data and the server's [Interfaces].
 /// [ReleasedClusterIT] does so for a cluster.
@@ -199,7 +199,9 @@ class ReleaseCompatibilityIT {
         "ab7866c3, compressed, ''",
         "ab7866c3, encrypted, --key-file %1$s/backup.key",
         "8b517ea5, compressed, ''",
-        "8b517ea5, encrypted, --key-file %1$s/backup.key"
+        "8b517ea5, encrypted, --key-file %1$s/backup.key",
+        "754cf931, compressed, ''",
+        "754cf931, encrypted, --key-file %1$s/backup.key"
     })
     void compressed_and_encrypted_backups_restore(String release, String scenario, String key) throws Exception {
         unpack(release, scenario);
@@ -207,13 +209,26 @@ class ReleaseCompatibilityIT {
     }
 
     /// The archive has MinIO's data directory.
-    @Test
+    @ParameterizedTest
+    @ValueSource(strings = {"8b517ea5", "754cf931"})
     @NeedsPeers
-    void a_repository_on_s3_restores() throws Exception {
-        unpack("8b517ea5", "s3");
+    void a_repository_on_s3_restores(String release) throws Exception {
+        unpack(release, "s3");
         try (S3Server server = new S3Server(directory)) {
             assertRestores(server.environment(), "--repo s3://backups/vm1 --key-file %1$s/backup.key");
         }
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = "754cf931")
+    void a_backup_with_a_lost_block_restores_the_rest_and_names_the_block(String release) throws Exception {
+        unpack(release, "cluster/backups");
+        Peer.Result result = Tool.run(words("backup restore --repo %1$s/backups/volumes/vm7 %1$s/restored.raw"));
+        assertEquals(1, result.exit(), result::toString);
+        assertTrue(result.toString().contains("4096 bytes at offset " + MIB), result::toString);
+        assertEquals(7, readFile("restored.raw", 0));
+        assertEquals(0, readFile("restored.raw", MIB));
+        assertEquals(7, readFile("restored.raw", MIB + 4096));
     }
 
     private void assertRestores(Map<String, String> environment, String repository) throws IOException {

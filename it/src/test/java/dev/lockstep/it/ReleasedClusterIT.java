@@ -4,16 +4,24 @@ import static dev.lockstep.it.ReleaseCompatibilityIT.read;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.TextNode;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.catalog.HostVersion;
+import dev.lockstep.cluster.procedure.MediaVolumes;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
 import java.nio.file.attribute.PosixFilePermissions;
 import java.time.Duration;
 import java.util.ArrayDeque;
@@ -92,17 +100,40 @@ class ReleasedClusterIT {
     }
 
     @Test
-    void a_cluster_of_format_2_keeps_its_data_and_its_interfaces() throws Exception {
+    void a_cluster_of_format_2_keeps_its_data_and_receives_checksums() throws Exception {
         Releases.unpack("8b517ea5", "cluster", directory);
         try (Etcd etcd = new Etcd(directory)) {
             restoreEtcd(etcd, 7);
+            for (String host : HOSTS) {
+                start(host, etcd);
+            }
+            awaitSettled();
+            assertFirstVolumes();
+            assertSnapshotsAndClone();
+            assertSettings();
+            awaitStatus(it -> it.path("volumes")
+                    .valueStream()
+                    .allMatch(volume -> volume.at("/integrity/uncheckedBytes").asLong(-1) == 0));
+        }
+    }
+
+    @Test
+    void a_cluster_of_format_3_keeps_its_data_and_its_interfaces() throws Exception {
+        Releases.unpack("754cf931", "cluster", directory);
+        damageAllReplicas("vm7", 24 * MIB);
+        try (Etcd etcd = new Etcd(directory)) {
+            restoreEtcd(etcd, 10);
             long restored = revision(etcd);
             Process watch = etcd.watch("lockstep/", restored + 1, directory.resolve("changes.json"));
             try {
                 for (String host : HOSTS) {
                     start(host, etcd);
                 }
+                assertLostBlockAndChecksums();
                 awaitSettled();
+                assertClaim();
+                assertIsoVolume();
+                assertPinAndLimits();
                 assertFirstVolumes();
                 assertSnapshotsAndClone();
                 assertSettings();
@@ -125,10 +156,14 @@ class ReleasedClusterIT {
     }
 
     private void assertNeedsUpgrade(String command, String arguments) {
+        assertRejected(command, arguments, "needs a newer release on charlie;");
+    }
+
+    private void assertRejected(String command, String arguments, String cause) {
         try (Monitor monitor = new Monitor(monitor())) {
             String error = monitor.executeFailing(command, arguments.replace('\'', '"'))
                     .toString();
-            assertTrue(error.contains("needs a newer release on charlie;"), error);
+            assertTrue(error.contains(cause), error);
         }
     }
 
@@ -151,6 +186,66 @@ class ReleasedClusterIT {
         assertHolds("web-vda@installed", 0);
         JsonNode _ = execute("snapshot-revert", "{'name': 'vm1@s3'}");
         assertHolds("vm1", 1, 3);
+    }
+
+    /// Changes the replicas alike and keeps their modification times, so only the stored checksums reveal the damage.
+    private void damageAllReplicas(String volume, long offset) throws IOException {
+        for (String host : HOSTS) {
+            try (var replicas = Files.newDirectoryStream(directory.resolve(host + "/pool"), volume + "@*")) {
+                Path image = replicas.iterator().next().resolve("disk.raw");
+                FileTime modified = Files.getLastModifiedTime(image);
+                Rot.flip(image, offset);
+                Files.setLastModifiedTime(image, modified);
+            }
+        }
+    }
+
+    /// Checks the recorded loss before any read can find it, and then the new damage. Rewrites both blocks.
+    private void assertLostBlockAndChecksums() throws IOException {
+        await().atMost(LIMIT).untilAsserted(() -> {
+            JsonNode status = execute("volume-status", "{'name': 'vm7'}");
+            assertEquals(3, status.path("inSync").asInt(), status::toString);
+            assertEquals(MIB, status.at("/integrity/lost/0/offset").asInt(), status::toString);
+            interfaces.addReply("volume-status", status);
+        });
+        assertHolds("vm7", 7);
+        String uri = uri("alpha", "vm7");
+        for (int offset : List.of(MIB, 24 * MIB)) {
+            assertThrows(IOException.class, () -> read(uri, offset), "offset " + offset);
+            assertEquals(7, read(uri, offset + 4096L));
+            write(uri, offset);
+            assertEquals(0, read(uri, offset));
+        }
+    }
+
+    private void assertClaim() throws IOException {
+        JsonNode status = execute("volume-status", "{'name': 'vm8'}");
+        interfaces.addReply("volume-status", status);
+        assertEquals("charlie", status.path("holder").asText());
+        assertRejected("volume-claim", "{'name': 'vm8'}", "it is held by charlie");
+        write(uri("charlie", "vm8/reserved"), 4096);
+        assertThrows(IOException.class, () -> write(uri("alpha", "vm8"), 0));
+        assertEquals(8, read(uri("charlie", "vm8/reserved"), 0));
+    }
+
+    private void assertIsoVolume() throws IOException {
+        JsonNode status = execute("volume-status", "{'name': 'vm9'}");
+        interfaces.addReply("volume-status", status);
+        assertHolds("vm9", 9);
+        assertThrows(IOException.class, () -> write(uri("alpha", "vm9"), 0));
+        try (RemoteDevice image = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri("alpha", "vm9"))))) {
+            assertEquals(status.path("sha256").asText(), MediaVolumes.digest(image));
+        }
+        assertRejected("volume-delete", "{'name': 'vm9'}", "web");
+    }
+
+    private void assertPinAndLimits() {
+        assertRejected("snapshot-delete", "{'name': 'vm1@s3'}", "unpin");
+        assertEquals(
+                50,
+                execute("snapshot-limit", "{'name': 'vm1'}").at("/limits/count").asInt());
+        JsonNode guest = execute("cluster-status", "{}").at("/guests/0");
+        assertEquals("[\"alpha\",\"bravo\"]", guest.at("/policy/hosts").toString(), guest::toString);
     }
 
     private void assertSettings() {
@@ -196,6 +291,7 @@ class ReleasedClusterIT {
             collect(command, "{}");
         }
         collect("guest-describe", "{'name': 'web'}");
+        collect("guest-delete-list", "{'name': 'web'}");
         collect("query-volume-usage", "{'name': 'vm1'}");
         collect("schedule-list", "{'kind': 'backup'}");
         collect("volume-copies", "{'name': 'vm1'}");
@@ -214,7 +310,7 @@ class ReleasedClusterIT {
     /// Collects the replies that may be incomplete at first. The note on the guest and the first I/O rates come from
     /// background tasks, and a status omits etcd's members if they take more than 2 s to respond.
     private void observeStatus() throws IOException {
-        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.53.1:10903");
+        interfaces.observe("cluster", monitor(), "cluster-status", "127.250.54.1:10903");
         collect("cluster-status", "{}");
         collect("query-io-history", "{}");
         interfaces.assertSeen(
@@ -234,6 +330,11 @@ class ReleasedClusterIT {
         run("snapshot schedule set vm5 --every 1d --keep-last 2");
         collect("snapshot-delete", "{'name': 'vm1@s4'}");
         collect("volume-delete", "{'name': 'vm4'}");
+        collect("snapshot-limit", "{'name': 'vm5', 'count': 9, 'space': %d}".formatted(64 * MIB));
+        collect("snapshot-pin", "{'name': 'vm5@x'}");
+        collect("volume-release", "{'name': 'vm8'}");
+        collect("volume-claim", "{'name': 'vm8'}");
+        collect("x-host-claim-begin", "{'name': 'vm8'}");
         changeGuests();
         collect("cluster-drain", "{'name': 'bravo', 'force': true}");
         collect("cluster-resume", "{'name': 'bravo'}");
@@ -292,12 +393,23 @@ class ReleasedClusterIT {
     /// Checks on every host the first byte of each MiB of an export.
     private void assertHolds(String export, int... patterns) {
         for (String host : HOSTS) {
-            String uri = "nbd+unix:///%s?socket=%s".formatted(export, directory.resolve(host + "/cluster.sock"));
+            String uri = uri(host, export);
             await().atMost(LIMIT).ignoreExceptions().untilAsserted(() -> {
                 for (int i = 0; i < patterns.length; i++) {
                     assertEquals(patterns[i], read(uri, (long) i * MIB), uri);
                 }
             });
+        }
+    }
+
+    private String uri(String host, String export) {
+        return "nbd+unix:///%s?socket=%s".formatted(export, directory.resolve(host + "/cluster.sock"));
+    }
+
+    /// Writes one block of zeroes.
+    private static void write(String uri, long offset) throws IOException {
+        try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(NbdUri.parse(uri)))) {
+            disk.write(offset, ByteBuffer.allocate(4096), WriteFlag.DURABLE);
         }
     }
 
