@@ -44,16 +44,9 @@
     <junit.version>6.1.3</junit.version>
     <jazzer.version>0.30.0</jazzer.version>
     <awaitility.version>4.3.0</awaitility.version>
-    <!-- These checks double the compile time. The launcher and the default test tier omit them. -->
-    <compiler.checks>-Xplugin:ErrorProne -XepAllErrorsAsWarnings -XepExcludedPaths:.*/generated-sources/.* -Xep:NotJavadoc:OFF -Xep:InvalidBlockTag:OFF -Xep:InlineMeSuggester:OFF -Xep:FutureReturnValueIgnored:OFF -Xep:NullAway:WARN -Xep:RequireExplicitNullMarking:WARN -XepOpt:NullAway:OnlyNullMarked=true -XepOpt:NullAway:JSpecifyMode=true</compiler.checks>
-    <compiler.testChecks>${compiler.checks} -Xep:NullAway:OFF</compiler.testChecks>
-    <maven.compiler.failOnWarning>true</maven.compiler.failOnWarning>
-    <compiler.fork>true</compiler.fork>
     <toolchain.useJdk>Never</toolchain.useJdk>
     <!-- The program that runs the build's own Java sources. The toolchain supplies its directory. -->
     <lockstep.java>java</lockstep.java>
-    <errorprone.version>2.50.0</errorprone.version>
-    <nullaway.version>0.13.8</nullaway.version>
     <jacoco.version>0.8.14</jacoco.version>
     <archunit.version>1.5.1</archunit.version>
     <!-- The flags every JVM of ours runs with: no warning about native access or Unsafe ever reaches a user. -->
@@ -294,42 +287,14 @@
           <artifactId>maven-compiler-plugin</artifactId>
           <version>3.14.0</version>
           <configuration>
-            <fork>${compiler.fork}</fork>
             <showWarnings>true</showWarnings>
-            <compilerArgument>${compiler.checks}</compilerArgument>
-            <testCompilerArgument>${compiler.testChecks}</testCompilerArgument>
+            <proc>none</proc>
             <compilerArgs>
-              <arg>-XDcompilePolicy=simple</arg>
               <!-- Otherwise each place that joins strings has code made for it when it is first passed, which slows the start. -->
               <arg>-XDstringConcat=inline</arg>
-              <arg>--should-stop=ifError=FLOW</arg>
-              <arg>-XDaddTypeAnnotationsToSymbol=true</arg>
               <!-- path: a module of tests alone has no classes directory --><arg>-Xlint:all,-path</arg>
-              <arg>-J${lockstep.jit}</arg>
-              <arg>-J-XX:+UseSerialGC</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.api=ALL-UNNAMED</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.file=ALL-UNNAMED</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.main=ALL-UNNAMED</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.model=ALL-UNNAMED</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.parser=ALL-UNNAMED</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.processing=ALL-UNNAMED</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.tree=ALL-UNNAMED</arg>
-              <arg>-J--add-exports=jdk.compiler/com.sun.tools.javac.util=ALL-UNNAMED</arg>
-              <arg>-J--add-opens=jdk.compiler/com.sun.tools.javac.code=ALL-UNNAMED</arg>
-              <arg>-J--add-opens=jdk.compiler/com.sun.tools.javac.comp=ALL-UNNAMED</arg>
+              <arg>-Werror</arg>
             </compilerArgs>
-            <annotationProcessorPaths>
-              <path>
-                <groupId>com.google.errorprone</groupId>
-                <artifactId>error_prone_core</artifactId>
-                <version>${errorprone.version}</version>
-              </path>
-              <path>
-                <groupId>com.uber.nullaway</groupId>
-                <artifactId>nullaway</artifactId>
-                <version>${nullaway.version}</version>
-              </path>
-            </annotationProcessorPaths>
           </configuration>
         </plugin>
       </plugins>
@@ -370,19 +335,13 @@
   </build>
   <profiles>
     <profile>
-      <!-- Without Error Prone, javac needs no JVM options. It then runs in Maven's JVM and warms up only once. A toolchain would force a fork. -->
-      <id>unchecked</id>
+      <!-- javac runs in Maven's JVM if it can, and so warms up only once. A toolchain would force a fork. -->
+      <id>current-jdk</id>
       <activation>
         <jdk>[25,)</jdk>
-        <property>
-          <name>compiler.checks</name>
-          <value>-proc:none</value>
-        </property>
       </activation>
       <properties>
-        <compiler.fork>false</compiler.fork>
         <toolchain.useJdk>IfMatch</toolchain.useJdk>
-        <compiler.testChecks>-proc:none</compiler.testChecks>
         <lockstep.java>${java.home}/bin/java</lockstep.java>
       </properties>
     </profile>
@@ -397,18 +356,6 @@
       <properties>
         <excludedGroups/>
       </properties>
-    </profile>
-    <profile>
-      <!-- it/check runs beside the build. Its findings are warnings, so that it continues with the next module. -->
-      <id>checks</id>
-      <properties>
-        <compiler.fork>false</compiler.fork>
-        <toolchain.useJdk>IfMatch</toolchain.useJdk>
-        <maven.compiler.failOnWarning>false</maven.compiler.failOnWarning>
-      </properties>
-      <build>
-        <directory>${project.basedir}/target/checks</directory>
-      </build>
     </profile>
     <profile>
       <!-- ./verify loads the agent that it finds on a class path. The module "it" merges the results into one report. -->

@@ -2,6 +2,7 @@ package dev.lockstep.it.runner;
 
 import static java.util.Comparator.comparing;
 import static java.util.stream.Collectors.joining;
+import static java.util.stream.Collectors.toMap;
 import static java.util.stream.Collectors.toSet;
 
 import java.io.IOException;
@@ -111,10 +112,12 @@ final class Rotation {
     List<Entry> part(int number, int parts) {
         List<Integer> totals = new ArrayList<>(Collections.nCopies(parts, 0));
         List<Entry> part = new ArrayList<>();
-        for (Entry entry :
-                entries.values().stream().sorted(comparing(it -> -load(it))).toList()) {
+        Map<Entry, Integer> loads = entries.values().stream().collect(toMap(it -> it, Rotation::load));
+        for (Entry entry : entries.values().stream()
+                .sorted(comparing(it -> -loads.get(it)))
+                .toList()) {
             int shortest = totals.indexOf(Collections.min(totals));
-            totals.set(shortest, totals.get(shortest) + load(entry));
+            totals.set(shortest, totals.get(shortest) + loads.get(entry));
             if (shortest == number - 1) {
                 part.add(entry);
             }

@@ -69,6 +69,9 @@ final class Runner {
                 new Scheduler(Files.createDirectories(root.resolve("target/logs")), parallel, this::accept);
         System.out.println("Building and testing. Each job prints a line when it ends; the logs are in target/logs.");
         scheduler.startAll(steps());
+        scheduler.startAll(tests.stream().filter(it -> !it.hasOneClass()).toList());
+        scheduler.awaitBuild();
+        scheduler.startAll(checks());
         if (tier == Tier.NEXT) {
             Duration time = Duration.ofMinutes(Long.parseLong(option("minutes")));
             tests.stream()
@@ -78,7 +81,7 @@ final class Runner {
                             "Too long for this run: %s needs --next %d.%n", it.name(), Math.ceilDiv(it.seconds(), 60)));
             scheduler.startWithin(time, tests);
         } else {
-            scheduler.startAll(tests);
+            scheduler.startAll(tests.stream().filter(Job.Tests::hasOneClass).toList());
         }
         return report(scheduler.finish(), JobProcess.machineCpuSeconds() - cpuBefore);
     }
@@ -88,7 +91,6 @@ final class Runner {
         List<String> goals = List.of(
                 "--fail-at-end",
                 "-DskipTests",
-                "-Dcompiler.checks=-proc:none",
                 "-Dmdep.outputFile=" + Job.Tests.CLASS_PATH,
                 "package",
                 "dependency:build-classpath");
@@ -96,10 +98,21 @@ final class Runner {
         if (!option("rigs").isEmpty()) {
             steps.add(new Job.Step("rigs", "rigs", concat(List.of("it/rigs/fetch"), words("rigs"))));
         }
-        words("checks")
-                .forEach(check ->
-                        steps.add(new Job.Step(check, Plan.CHECKS, concat(List.of("it/check", check), maven))));
         return steps;
+    }
+
+    private List<Job> checks() {
+        List<Job> checks = new ArrayList<>();
+        if (words("checks").contains("lint")) {
+            for (String sources : List.of("main", "test")) {
+                checks.add(
+                        new Job.Step("lint-" + sources, Plan.CHECKS, concat(List.of("it/lint/run", sources), maven)));
+            }
+        }
+        if (words("checks").contains("format")) {
+            checks.add(new Job.Step("format", Plan.CHECKS, concat(maven, List.of("--fail-at-end", "spotless:check"))));
+        }
+        return checks;
     }
 
     private List<Job.Tests> tests() throws IOException {

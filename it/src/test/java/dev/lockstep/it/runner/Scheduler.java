@@ -52,6 +52,12 @@ final class Scheduler {
         }
     }
 
+    void awaitBuild() throws IOException, InterruptedException {
+        while (isBuilding()) {
+            collect();
+        }
+    }
+
     /// Waits for the running jobs, and then starts those that are expected to end within the given time.
     void startWithin(Duration time, List<Job.Tests> jobs) throws IOException, InterruptedException {
         awaitAll();
@@ -88,7 +94,7 @@ final class Scheduler {
     /// Returns whether the module is built, or false if the build has ended without it.
     private boolean awaitModule(Path module) throws IOException, InterruptedException {
         Path file = module.resolve(Job.Tests.CLASS_PATH);
-        while (running.stream().anyMatch(it -> it.group().equals(Plan.BUILD))) {
+        while (isBuilding()) {
             // Maven does not write the file atomically.
             if (Files.exists(file)
                     && Files.getLastModifiedTime(file)
@@ -100,6 +106,10 @@ final class Scheduler {
             collect();
         }
         return Files.exists(file);
+    }
+
+    private boolean isBuilding() {
+        return running.stream().anyMatch(it -> it.group().equals(Plan.BUILD));
     }
 
     private void awaitCapacity(Job job) throws IOException, InterruptedException {
