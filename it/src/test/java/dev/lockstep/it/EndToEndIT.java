@@ -79,6 +79,7 @@ class EndToEndIT {
     }
 
     @Test
+    @Slow
     void a_failover_to_the_checkpoint_discards_later_writes() throws Exception {
         try (Pair pair = new Pair(directory, SIZE)) {
             byte[] initial = new byte[SIZE];

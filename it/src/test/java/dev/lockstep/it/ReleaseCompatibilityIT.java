@@ -110,11 +110,11 @@ class ReleaseCompatibilityIT {
         assertEquals(1, read(past.formatted("@point1"), 0));
         assertEquals(2, read(past.formatted("@point2"), 0));
         await().atMost(LIMIT)
-                .until(() -> execute("agent.mon", "query-agent", "{}")
+                .untilAsserted(() -> assertTrue(execute("agent.mon", "query-agent", "{}")
                                 .path("state")
                                 .asText()
                                 .equals("protected")
-                        && read(past.formatted(""), 16 * MIB) == 3);
+                        && read(past.formatted(""), 16 * MIB) == 3));
         assertEquals(0, read(past.formatted(""), 10 * MIB));
         observe("hub", "hub.mon", "hub-status", ports[0]);
         observe("agent", "agent.mon", "query-agent", ports[1]);

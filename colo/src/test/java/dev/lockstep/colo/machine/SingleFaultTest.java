@@ -18,6 +18,9 @@ import org.junit.jupiter.params.provider.EnumSource;
 class SingleFaultTest {
     private static final int HISTORIES = Math.ceilDiv(Rounds.of("lockstep.histories", 100_000), 1_600);
 
+    /// The histories within which a defect must be found.
+    private static final int DETECTION_LIMIT = 100;
+
     /// Daemons that mishandle one fault, with the rule that each breaks.
     enum Defect implements Mutation {
         OVERWRITES_A_NEWER_SECONDARY(SingleFault.POWER_CUT, "a single fault loses no acknowledged write") {
@@ -93,7 +96,7 @@ class SingleFaultTest {
     @EnumSource
     void a_defect_is_detected(Defect defect) {
         Violation violation = assertThrows(Violation.class, () -> {
-            for (int history = 0; history < HISTORIES; history++) {
+            for (int history = 0; history < DETECTION_LIMIT; history++) {
                 world(Seeds.get() + history, defect).survive(defect.fault);
             }
         });

@@ -10,11 +10,11 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
-import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
 /// Runs random histories of the real cluster services. `docs/design/simulation.md` explains how to repeat one.
+@Slow
 class ClusterSimulationTest {
     /// The first history of seed 1 is history 1. Each batch of `it/runs.txt` has other histories.
     private static final long FIRST =
@@ -42,25 +42,20 @@ class ClusterSimulationTest {
         assertEquals(List.of(outcomes.getLast()), HistoryProcess.run(last, 1));
     }
 
-    @Nested
-    @Slow
-    class Many {
-        @Test
-        @Timeout(value = 6, unit = TimeUnit.HOURS)
-        void random_histories_keep_the_invariants() throws Exception {
-            List<Outcome> outcomes = HistoryProcess.runInParallel(FIRST, Rounds.of("lockstep.clusterHistories", 200));
-            assertAllPass(outcomes);
-            if (outcomes.size() < HISTORIES_FOR_ALL_MOVES) {
-                return;
-            }
-            Set<String> moves =
-                    outcomes.stream().flatMap(it -> it.moves().stream()).collect(Collectors.toSet());
-            assertEquals(
-                    List.of(),
-                    moves.stream()
-                            .filter(it -> it.startsWith("-") && !moves.contains(it.substring(1)))
-                            .toList(),
-                    "These moves never succeed");
+    @Test
+    @Timeout(value = 6, unit = TimeUnit.HOURS)
+    void random_histories_keep_the_invariants() throws Exception {
+        List<Outcome> outcomes = HistoryProcess.runInParallel(FIRST, Rounds.of("lockstep.clusterHistories", 200));
+        assertAllPass(outcomes);
+        if (outcomes.size() < HISTORIES_FOR_ALL_MOVES) {
+            return;
         }
+        Set<String> moves = outcomes.stream().flatMap(it -> it.moves().stream()).collect(Collectors.toSet());
+        assertEquals(
+                List.of(),
+                moves.stream()
+                        .filter(it -> it.startsWith("-") && !moves.contains(it.substring(1)))
+                        .toList(),
+                "These moves never succeed");
     }
 }
