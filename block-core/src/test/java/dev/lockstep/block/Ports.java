@@ -26,6 +26,12 @@ public final class Ports {
 
     private Ports() {}
 
+    /// Returns the prefix of loopback addresses that no other test uses, such as `127.80.33.`.
+    public static String freeNetwork() {
+        int port = free();
+        return "127.%d.%d.".formatted(port >> 8, port & 255);
+    }
+
     /// Returns a port that is free. It is returned again only after all the others of the range have been.
     public static int free() {
         try (ServerSocket probe = bindAny(() -> RESERVATION.getLocalPort() + NEXT.incrementAndGet() % RANGE_PORTS)) {

@@ -42,7 +42,7 @@ class ClusterCommandsIT {
     private Path directory;
 
     /// Other runs on this machine get other addresses.
-    private final String network = "127.251.%d.".formatted(Ports.free() % 256);
+    private final String network = Ports.freeNetwork();
 
     private final Map<String, Lockstep> services = new HashMap<>();
     private final Map<String, Process> etcds = new HashMap<>();

@@ -25,7 +25,7 @@ final class ProcessCluster implements AutoCloseable {
     private final Map<String, String> environment;
 
     /// Other runs on this machine get other addresses.
-    private final String network = "127.249.%d.".formatted(Ports.free() % 256);
+    private final String network = Ports.freeNetwork();
 
     private final Map<String, Lockstep> services = new ConcurrentHashMap<>();
     private final Map<String, Process> etcds = new ConcurrentHashMap<>();
