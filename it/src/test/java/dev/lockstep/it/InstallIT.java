@@ -101,7 +101,7 @@ class InstallIT {
         // That release had no package, so this combines its program with the current runtime and the first
         // packaged unit. The current unit would wait for a notification that the program does not send.
         shell(clone, """
-            released=$(dirname "$('%s/released')")
+            released=$(dirname "$('%s/released' e9fe883)")
             rm -rf old; dpkg-deb -R dist/lockstep_*.deb old
             home=old/usr/lib/lockstep
             rm -r $home/cli
