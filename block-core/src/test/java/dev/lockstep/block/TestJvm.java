@@ -76,7 +76,8 @@ final class TestJvm implements TestExecutionListener {
         } catch (RuntimeException | Error e) {
             e.printStackTrace(System.err);
         }
-        // A test that has timed out leaves its threads behind.
+        // A test that has timed out leaves its threads and processes behind.
+        ProcessHandle.current().descendants().forEach(ProcessHandle::destroyForcibly);
         System.exit(status);
     }
 
@@ -131,9 +132,15 @@ final class TestJvm implements TestExecutionListener {
         Throwable cause = failure.getCause();
         if (failure instanceof TimeoutException || failure instanceof ConditionTimeoutException) {
             // JUnit attaches the stack of the test as the cause, and Awaitility the last exception that it has ignored.
-            return cause == null || !hasAssertion(cause);
+            return cause == null || !(hasAssertion(cause) || isClosing(cause));
         }
         return cause != null && isTimeout(cause);
+    }
+
+    /// A test that hangs while it closes a resource may have failed before, and JUnit then discards that failure.
+    private static boolean isClosing(Throwable stack) {
+        return Stream.of(stack.getStackTrace())
+                .anyMatch(it -> it.getMethodName().equals("close"));
     }
 
     private static boolean hasAssertion(Throwable failure) {

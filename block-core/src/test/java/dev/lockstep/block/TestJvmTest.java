@@ -38,4 +38,11 @@ class TestJvmTest {
         expired.addSuppressed(new AssertionError("the disks differ"));
         assertFalse(TestJvm.isTimeout(expired));
     }
+
+    @Test
+    void a_test_that_hangs_in_its_clean_up_may_have_failed_before() {
+        Exception stack = new Exception();
+        stack.setStackTrace(new StackTraceElement[] {new StackTraceElement("Pair", "close", null, 1)});
+        assertFalse(TestJvm.isTimeout(new TimeoutException().initCause(stack)));
+    }
 }

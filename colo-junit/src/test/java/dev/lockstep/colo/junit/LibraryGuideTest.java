@@ -66,6 +66,7 @@ class LibraryGuideTest {
                 LauncherFactory.create()
                         .execute(
                                 LauncherDiscoveryRequestBuilder.request()
+                                        .enableImplicitConfigurationParameters(false)
                                         .selectors(DiscoverySelectors.selectClass(example))
                                         .build(),
                                 listener);

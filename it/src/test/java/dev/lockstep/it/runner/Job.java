@@ -8,6 +8,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.TreeMap;
 
 /// One process of a run.
 sealed interface Job {
@@ -61,6 +62,12 @@ sealed interface Job {
 
         boolean runsAlone() {
             return hasOneClass() && selections.getFirst().type().runsAlone();
+        }
+
+        Tests withSeed(String seed) {
+            Map<String, String> changed = new TreeMap<>(properties);
+            changed.put("lockstep.seed", seed);
+            return new Tests(group, selections, changed, seconds);
         }
 
         /// Returns the part of this job that belongs to the class with the given full name.

@@ -6,6 +6,8 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.stream.IntStream;
@@ -19,17 +21,26 @@ final class JobProcess {
 
     private JobProcess() {}
 
-    /// Runs a job to its end.
+    /// Runs a job to its end, or kills it after the limit.
     ///
     /// A job that runs alone is charged the CPU time of the whole machine, because the processes of containers and
     /// daemons are not its children.
-    static Result run(Job job, boolean alone, Path log) throws IOException, InterruptedException {
+    static Result run(Job job, boolean alone, Duration limit, Path log) throws IOException, InterruptedException {
         Path file = Files.createFile(Path.of(log + ".outcomes"));
         ProcessBuilder builder = job.command(file).redirectInput(new File("/dev/null"));
         builder.command().addAll(0, List.of("bash", "-c", TIMED, log.toString()));
         long start = System.nanoTime();
         double machineBefore = machineCpuSeconds();
         Process process = builder.start();
+        if (!process.waitFor(limit)) {
+            process.descendants().forEach(ProcessHandle::destroyForcibly);
+            process.toHandle().destroyForcibly();
+            Files.writeString(
+                    log,
+                    "\nThe job was killed after " + limit.toSeconds() + " s.\n",
+                    StandardOpenOption.CREATE,
+                    StandardOpenOption.APPEND);
+        }
         boolean succeeded = process.waitFor() == 0;
         double seconds = (System.nanoTime() - start) / 1e9;
         double cpuSeconds = 0;

@@ -51,11 +51,17 @@ record Plan(List<TestClass> classes, Rotation rotation, Map<String, String> give
         return inOrder(jobs);
     }
 
-    /// Returns one JVM for each entry, in the given order.
+    /// Returns one JVM for each entry, in the given order. A failed entry keeps its seed, because another one could
+    /// hide the fault.
     List<Job.Tests> soak(List<Rotation.Entry> entries) {
         return entries.stream()
                 .filter(it -> classes.contains(it.selection().type()))
-                .map(it -> job("soak", List.of(it.selection()), SOAK, it.seconds()))
+                .map(it -> {
+                    Job.Tests job = job("soak", List.of(it.selection()), SOAK, it.seconds());
+                    return it.status() == Rotation.Status.FAILED && it.seed().matches("-?[0-9]+")
+                            ? job.withSeed(it.seed())
+                            : job;
+                })
                 .toList();
     }
 
@@ -64,7 +70,7 @@ record Plan(List<TestClass> classes, Rotation rotation, Map<String, String> give
     static List<Job.Tests> inOrder(List<Job.Tests> jobs) {
         return jobs.stream()
                 .sorted(comparing(Job.Tests::runsAlone)
-                        .thenComparing(it -> it.hasOneClass() ? -it.seconds() : Integer.MIN_VALUE))
+                        .thenComparingInt(it -> it.hasOneClass() ? -it.seconds() : Integer.MIN_VALUE))
                 .toList();
     }
 

@@ -54,7 +54,7 @@ record Result(
     Result withRepetition(String type, Result second) {
         return new Result(
                 job,
-                log,
+                second.passed() ? log : second.log,
                 completed && second.completed,
                 Stream.concat(outcomes.stream().filter(it -> !it.type.equals(type)), second.outcomes.stream())
                         .toList(),

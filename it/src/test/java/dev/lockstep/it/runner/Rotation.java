@@ -1,6 +1,7 @@
 package dev.lockstep.it.runner;
 
 import static java.util.Comparator.comparing;
+import static java.util.Comparator.comparingInt;
 import static java.util.stream.Collectors.joining;
 import static java.util.stream.Collectors.toMap;
 import static java.util.stream.Collectors.toSet;
@@ -104,7 +105,7 @@ final class Rotation {
                 .sorted(comparing((Entry it) -> it.status != Status.FAILED)
                         .thenComparing(Entry::time)
                         .thenComparing(it -> !it.selection.type().isSystemTest())
-                        .thenComparing(Entry::seconds))
+                        .thenComparingInt(Entry::seconds))
                 .toList();
     }
 
@@ -114,7 +115,7 @@ final class Rotation {
         List<Entry> part = new ArrayList<>();
         Map<Entry, Integer> loads = entries.values().stream().collect(toMap(it -> it, Rotation::load));
         for (Entry entry : entries.values().stream()
-                .sorted(comparing(it -> -loads.get(it)))
+                .sorted(comparingInt(it -> -loads.get(it)))
                 .toList()) {
             int shortest = totals.indexOf(Collections.min(totals));
             totals.set(shortest, totals.get(shortest) + loads.get(entry));
@@ -138,9 +139,11 @@ final class Rotation {
                 .sum();
     }
 
-    /// Stores an entry's result, and replaces the file atomically.
+    /// Stores an entry's result, and replaces the file atomically. An entry without a test has failed.
     void record(Selection selection, Result result, String commit, String seed) {
-        Status status = !result.passed() ? Status.FAILED : result.repeated().isEmpty() ? Status.PASSED : Status.FLAKY;
+        Status status = !result.passed() || result.outcomes().isEmpty()
+                ? Status.FAILED
+                : result.repeated().isEmpty() ? Status.PASSED : Status.FLAKY;
         Entry last = entries.get(selection.toString());
         // A failure ends a class early or late, so it does not show the cost.
         boolean measured = status == Status.PASSED || last == null;

@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.Map;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -39,6 +40,16 @@ class RotationTest {
     }
 
     @Test
+    void only_a_failed_entry_keeps_its_seed() throws IOException {
+        Plan plan = new Plan(CLASSES, new Rotation(file, CLASSES), Map.of("lockstep.seed", "9"));
+        assertEquals(
+                List.of("1", "9", "9", "9", "9"),
+                plan.soak(queue()).stream()
+                        .map(it -> it.properties().get("lockstep.seed"))
+                        .toList());
+    }
+
+    @Test
     void an_entry_is_overdue_unless_it_ran_on_a_recent_commit() throws IOException {
         assertEquals(
                 List.of("NewTest", "CTest batch=2"),
@@ -65,7 +76,14 @@ class RotationTest {
     }
 
     private Result result(boolean passed) {
-        return new Result(new Job.Step("", "", List.of()), file, passed, List.of(), List.of(), 2.5, 1.5);
+        return new Result(
+                new Job.Step("", "", List.of()),
+                file,
+                passed,
+                List.of(new Result.Outcome(Result.Verdict.PASSED, "", "", 0, "")),
+                List.of(),
+                2.5,
+                1.5);
     }
 
     private List<Entry> queue() throws IOException {

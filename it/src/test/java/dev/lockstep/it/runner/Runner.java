@@ -65,21 +65,21 @@ final class Runner {
         double cpuBefore = JobProcess.machineCpuSeconds();
         List<Job.Tests> tests = tests();
         int parallel = Integer.parseInt(properties.getOrDefault("lockstep.parallel", "" + Scheduler.PARALLEL_CLASSES));
+        // A user who lengthens the tests also sets their time-out.
+        Duration grace = properties.containsKey("lockstep.timeout") ? Duration.ofDays(30) : Duration.ofMinutes(35);
         Scheduler scheduler =
-                new Scheduler(Files.createDirectories(root.resolve("target/logs")), parallel, this::accept);
+                new Scheduler(Files.createDirectories(root.resolve("target/logs")), parallel, grace, this::accept);
         System.out.println("Building and testing. Each job prints a line when it ends; the logs are in target/logs.");
         scheduler.startAll(steps());
         scheduler.startAll(tests.stream().filter(it -> !it.hasOneClass()).toList());
         scheduler.awaitBuild();
         scheduler.startAll(checks());
         if (tier == Tier.NEXT) {
-            Duration time = Duration.ofMinutes(Long.parseLong(option("minutes")));
-            tests.stream()
-                    .filter(it -> it.seconds() > time.toSeconds())
+            scheduler.startWithin(Duration.ofMinutes(Long.parseLong(option("minutes"))), tests).stream()
                     .limit(5)
                     .forEach(it -> System.out.printf(
-                            "Too long for this run: %s needs --next %d.%n", it.name(), Math.ceilDiv(it.seconds(), 60)));
-            scheduler.startWithin(time, tests);
+                            "Due, but too long for the remaining time: %s needs %d min.%n",
+                            it.name(), Math.ceilDiv(it.seconds(), 60)));
         } else {
             scheduler.startAll(tests.stream().filter(Job.Tests::hasOneClass).toList());
         }
@@ -145,7 +145,7 @@ final class Runner {
                     tests.selections().getFirst(),
                     result,
                     option("commit"),
-                    properties.getOrDefault("lockstep.seed", "1"));
+                    tests.properties().getOrDefault("lockstep.seed", "1"));
         }
     }
 
@@ -165,6 +165,11 @@ final class Runner {
                 .flatMap(it -> report.missing(it).stream())
                 .distinct()
                 .toList();
+        if (missing.isEmpty()
+                && option("omitted").isEmpty()
+                && results.stream().allMatch(it -> it.outcomes().isEmpty())) {
+            missing = List.of("this selection");
+        }
         missing.forEach(it ->
                 System.out.println("FAILED: no test has run for " + it + ". Check its name, its tier and the build."));
         if (tier == Tier.GATE) {

@@ -28,6 +28,7 @@ final class Scheduler {
 
     private final Path logs;
     private final int capacity;
+    private final Duration grace;
     private final Consumer<Result> listener;
     private final CompletionService<Result> processes =
             new ExecutorCompletionService<>(Thread.ofPlatform().daemon()::start);
@@ -36,9 +37,12 @@ final class Scheduler {
     private int started;
 
     /// Creates a scheduler whose listener receives each result, and again after a repetition has changed it.
-    Scheduler(Path logs, int parallelClasses, Consumer<Result> listener) {
+    ///
+    /// @param grace how long a job may take beyond five times its expected duration, before it is killed
+    Scheduler(Path logs, int parallelClasses, Duration grace, Consumer<Result> listener) {
         this.logs = logs;
         this.capacity = parallelClasses * CLASS_WEIGHT;
+        this.grace = grace;
         this.listener = listener;
     }
 
@@ -59,9 +63,13 @@ final class Scheduler {
     }
 
     /// Waits for the running jobs, and then starts those that are expected to end within the given time.
-    void startWithin(Duration time, List<Job.Tests> jobs) throws IOException, InterruptedException {
+    ///
+    /// @return the jobs that were passed over for a later one
+    List<Job.Tests> startWithin(Duration time, List<Job.Tests> jobs) throws IOException, InterruptedException {
         awaitAll();
         Instant end = Instant.now().plus(time);
+        List<Job.Tests> omitted = new ArrayList<>();
+        int passedOver = 0;
         for (Job.Tests job : jobs) {
             // The additional second admits a job that needs exactly the given time.
             Instant latest = end.minusSeconds(job.seconds() - 1L);
@@ -70,8 +78,12 @@ final class Scheduler {
             }
             if (Instant.now().isBefore(latest) && awaitModule(job.module())) {
                 start(job);
+                passedOver = omitted.size();
+            } else {
+                omitted.add(job);
             }
         }
+        return omitted.subList(0, passedOver);
     }
 
     /// Waits for all jobs, repeats the first classes that have timed out one at a time, and returns the results.
@@ -83,7 +95,9 @@ final class Scheduler {
                 if (repetitions++ < REPETITIONS_MAX && results.get(index).job() instanceof Job.Tests tests) {
                     Job again = tests.only(type);
                     results.set(
-                            index, results.get(index).withRepetition(type, JobProcess.run(again, true, newLog(again))));
+                            index,
+                            results.get(index)
+                                    .withRepetition(type, JobProcess.run(again, true, limit(again), newLog(again))));
                     listener.accept(results.get(index));
                 }
             }
@@ -139,7 +153,11 @@ final class Scheduler {
     private void start(Job job) {
         Path log = newLog(job);
         running.add(job);
-        processes.submit(() -> JobProcess.run(job, weight(job) >= capacity, log));
+        processes.submit(() -> JobProcess.run(job, weight(job) >= capacity, limit(job), log));
+    }
+
+    private Duration limit(Job job) {
+        return grace.plusSeconds(job instanceof Job.Tests tests ? 5L * tests.seconds() : 0);
     }
 
     private Path newLog(Job job) {

@@ -76,7 +76,7 @@ class SchedulerTest {
     void build() throws IOException {
         Files.createDirectory(module.resolve("target"));
         Files.writeString(module.resolve(Job.Tests.CLASS_PATH), System.getProperty("java.class.path"));
-        scheduler = new Scheduler(module, 3, _ -> {});
+        scheduler = new Scheduler(module, 3, Duration.ofMinutes(5), _ -> {});
     }
 
     @Test
@@ -135,13 +135,21 @@ class SchedulerTest {
     @Test
     void a_job_that_does_not_fit_into_the_time_leaves_it_to_the_next() throws Exception {
         Job.Tests fitting = new Job.Tests("", job("reads").selections(), Map.of("lockstep.cases", "right"), 60);
-        scheduler.startWithin(
-                Duration.ofMinutes(10), List.of(new Job.Tests("", fitting.selections(), Map.of(), 700), fitting));
+        Job.Tests longer = new Job.Tests("", fitting.selections(), Map.of(), 700);
+        assertEquals(List.of(longer), scheduler.startWithin(Duration.ofMinutes(10), List.of(longer, fitting)));
         List<Result> results = scheduler.finish();
         assertEquals(List.of(fitting), results.stream().map(Result::job).toList());
         assertTrue(results.getFirst().passed());
         assertEquals(1, results.getFirst().outcomes().size());
         assertTrue(results.getFirst().cpuSeconds() > 0);
+    }
+
+    @Test
+    void a_job_that_hangs_is_killed_and_fails() throws Exception {
+        scheduler = new Scheduler(module, 3, Duration.ofSeconds(2), _ -> {});
+        Result result = run(new Job.Step("hung", "", List.of("sleep", "600"))).getFirst();
+        assertFalse(result.passed());
+        assertTrue(Files.readString(result.log()).contains("killed after 2 s"));
     }
 
     private Job.Tests job(String methods) {

@@ -17,6 +17,7 @@ record InnerRun(long started, List<Throwable> failures) {
         LauncherFactory.create()
                 .execute(
                         LauncherDiscoveryRequestBuilder.request()
+                                .enableImplicitConfigurationParameters(false)
                                 .selectors(DiscoverySelectors.selectClass(testClass))
                                 .build(),
                         listener);
