@@ -89,6 +89,8 @@ sealed interface Job {
             List<String> command = new ArrayList<>(List.of(
                     System.getProperty("java.home") + "/bin/java",
                     "-ea",
+                    // An assertion in the JDK's HTTP client fails on etcd's error responses.
+                    "-da:jdk...",
                     "--enable-native-access=ALL-UNNAMED",
                     "--sun-misc-unsafe-memory-access=allow",
                     "-XX:ReservedCodeCacheSize=240m"));
