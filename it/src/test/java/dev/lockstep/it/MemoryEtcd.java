@@ -16,7 +16,7 @@ import java.nio.charset.StandardCharsets;
 ///
 /// That suffices for the members of a volume. Watches are rejected, so the members poll. Leases do not expire, so a
 /// pair or a cluster needs a real [Etcd]. One thread handles all requests, which makes them linearizable.
-final class MemoryEtcd implements AutoCloseable {
+public final class MemoryEtcd implements AutoCloseable {
     private static final int OK = 200;
     private static final int BAD_REQUEST = 400;
 
@@ -24,13 +24,13 @@ final class MemoryEtcd implements AutoCloseable {
 
     private final EtcdStore store = new EtcdStore();
 
-    MemoryEtcd() throws IOException {
+    public MemoryEtcd() throws IOException {
         server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
         server.createContext("/", this::handle);
         server.start();
     }
 
-    ArbiterOptions arbiterOptions() {
+    public ArbiterOptions arbiterOptions() {
         return ArbiterOptions.parse("etcd://127.0.0.1:" + server.getAddress().getPort(), null, null, null);
     }
 

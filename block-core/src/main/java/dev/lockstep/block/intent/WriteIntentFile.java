@@ -183,12 +183,22 @@ public final class WriteIntentFile implements Closeable {
         ByteBuffer header = page();
         file.read(0, header.limit((int) Math.min(PAGE_BYTES, file.size())));
         boolean isNew = Zeroes.fill(header.clear());
-        if (header.getLong() != MAGIC && !isNew) {
+        if (header.getLong() != MAGIC && !isNew && !hasIntactMarks(file)) {
             throw new BlockException(
                     Kind.INVALID,
                     "%s is not a write-intent bitmap: choose another path for it".formatted(file.description()));
         }
         return header;
+    }
+
+    /// Whether the first sector of marks matches its checksum, which identifies a bitmap whose header is damaged.
+    private static boolean hasIntactMarks(BlockDevice file) throws BlockException {
+        if (file.size() < PAGE_BYTES + SECTOR_BYTES) {
+            return false;
+        }
+        ByteBuffer sector = page().limit(SECTOR_BYTES);
+        file.read(PAGE_BYTES, sector);
+        return sector.getLong(SECTOR_BITS / Byte.SIZE) == checksum(sector.slice(0, SECTOR_BITS / Byte.SIZE), 0);
     }
 
     /// Returns the size that a log's only disk had when the log was last opened; empty if no intact log shows it.
@@ -410,7 +420,7 @@ public final class WriteIntentFile implements Closeable {
         long[] before = bounds(header);
         long[] now = bounds(header(NOTHING));
         boolean intact = header.getLong(CHECKED_BYTES) == checksum(header);
-        if (!intact && header.getLong(0) == MAGIC) {
+        if (!intact && header.getLong(0) != 0) {
             LOG.warn(
                     "{}: the header of the write-intent bitmap is damaged or is for other disks; all regions will be resynchronised",
                     file.description());

@@ -77,7 +77,7 @@ final class LockFile implements AutoCloseable {
         try {
             LockFile file = new LockFile(path, channel, marks, sizes);
             file.lock();
-            file.read();
+            file.readOrReset();
             return file;
         } catch (IOException e) {
             channel.close();
@@ -101,6 +101,20 @@ final class LockFile implements AutoCloseable {
             }
         } catch (OverlappingFileLockException e) {
             throw new IOException(taken.formatted(path), e);
+        }
+    }
+
+    /// A damaged file describes no disk, like a deleted one.
+    private void readOrReset() throws IOException {
+        try {
+            read();
+        } catch (IOException e) {
+            if (channel.size() > BYTES_MAX || !StateFile.hasRecord(path)) {
+                throw e;
+            }
+            LOG.warn("state file {} is damaged or unreadable, and is created again", path);
+            channel.truncate(0);
+            text = "";
         }
     }
 

@@ -27,6 +27,8 @@ import java.util.UUID;
 import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The durable record of one node, and the lock that keeps a second process away from it.
 ///
@@ -44,6 +46,8 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public final class StateFile implements AutoCloseable {
     private static final int SLOTS = 2;
+
+private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final Path path;
     private final LockFile lockFile;
@@ -168,6 +172,11 @@ public final class StateFile implements AutoCloseable {
         } catch (IOException _) {
             return Optional.empty();
         }
+    }
+
+    /// Whether an intact slot shows that a path is that of a state file.
+    static boolean hasRecord(Path path) throws IOException {
+        return newest(path).isPresent();
     }
 
     /// Returns the record that was last read or stored.
@@ -415,13 +424,19 @@ public final class StateFile implements AutoCloseable {
         return slot.sequence() > 1 && !Files.exists(slot(path, (int) (slot.sequence() % SLOTS)));
     }
 
-    /// Reads at most one byte more than a slot's size, which is enough to detect an oversized file.
+    /// Reads at most one byte more than a slot's size, which is enough to detect an oversized file. A slot that the
+    /// drive cannot read has no bytes, and so counts as damaged.
     private static byte[] read(Path file) throws IOException {
         try (FileChannel channel = FileChannel.open(file, StandardOpenOption.READ)) {
             ByteBuffer buffer = ByteBuffer.allocate(Slot.BYTES_MAX + 1);
-            while (buffer.hasRemaining() && channel.read(buffer) >= 0) {
+            try {
+while (buffer.hasRemaining() && channel.read(buffer) >= 0) {
                 // Reads until the end or the limit.
             }
+} catch (IOException e) {
+LOG.warn("state file {} cannot be read: {}", file, FileErrors.reason(e));
+return new byte[0];
+}
             buffer.flip();
             byte[] bytes = new byte[buffer.remaining()];
             buffer.get(bytes);

@@ -1,0 +1,137 @@
+package dev.lockstep.it.contract;
+
+import dev.lockstep.colo.machine.Role;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Locale;
+
+/// One case of the contract: a damage to one part of one copy, and what happens next.
+///
+/// @param role the role of the damaged copy. A quorum's first child counts as its primary
+record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
+    enum Kind {
+        /// Three children that vote on every read, with a threshold of two.
+        QUORUM(3),
+        PAIR_SYNC(2),
+        PAIR_CHECKPOINT(2),
+        PAIR_COLO(2),
+        MEMBERS_2(2),
+        MEMBERS_3(3);
+
+        final int copies;
+
+        Kind(int copies) {
+            this.copies = copies;
+        }
+
+        boolean hasMembers() {
+            return this == MEMBERS_2 || this == MEMBERS_3;
+        }
+
+        boolean hasCheckpoints() {
+            return this == PAIR_CHECKPOINT || this == PAIR_COLO;
+        }
+
+        boolean isPair() {
+            return this == PAIR_SYNC || hasCheckpoints();
+        }
+    }
+
+    enum Damage {
+        /// One byte changes.
+        ROT,
+        /// One page has its previous content again.
+        DROPPED_WRITE,
+        READ_ERROR,
+        SLOW_READ_ERROR,
+        NO_SPACE,
+        DELETED,
+        /// An earlier version is copied over the files, with its modification time.
+        OLDER
+    }
+
+    enum Part {
+        DATA,
+        CHECKSUMS,
+        BITMAP,
+        /// The snapshots of a member, or the durable checkpoint buffers of a pair.
+        JOURNAL,
+        STATE
+    }
+
+    /// In the order in which a row runs them. Those that restart the damaged copy come first, so that they meet no
+    /// damage that an earlier cell has left unnoticed.
+    enum Operation {
+        /// All copies stop cleanly, and start again.
+        RESTART,
+        CRASH_OF_ALL,
+        /// The host of the damaged copy loses power.
+        CRASH,
+        /// A secondary misses a write, and returns.
+        RESYNC,
+        /// The host of a good copy in the other role loses power.
+        CRASH_OF_PEER,
+        READ,
+        PARTIAL_WRITE,
+        /// The advised repair comes before any client has met the damage.
+        REPAIR,
+        SWITCHOVER,
+        /// Members take a snapshot, and revert to it and to an older one. A pair rolls back to its checkpoint.
+        REVERT,
+        RESIZE
+    }
+
+    static List<Cell> all() {
+        List<Cell> cells = new ArrayList<>();
+        for (Kind kind : Kind.values()) {
+            for (Damage damage : Damage.values()) {
+                for (Part part : Part.values()) {
+                    for (Role role : Role.values()) {
+                        for (Operation then : Operation.values()) {
+                            cells.add(new Cell(kind, damage, part, role, then));
+                        }
+                    }
+                }
+            }
+        }
+        cells.removeIf(cell -> !cell.hasPart() || !cell.hasOperation());
+        return cells;
+    }
+
+    private boolean hasPart() {
+        return switch (part) {
+            case DATA, BITMAP, STATE -> true;
+            case CHECKSUMS -> kind != Kind.QUORUM;
+            case JOURNAL -> kind.hasMembers() || (kind.hasCheckpoints() && role == Role.SECONDARY);
+        };
+    }
+
+    private boolean hasOperation() {
+        return switch (then) {
+            case CRASH, CRASH_OF_PEER, SWITCHOVER -> kind != Kind.QUORUM;
+            case REVERT -> kind.hasMembers() || kind.hasCheckpoints();
+            default -> true;
+        };
+    }
+
+    /// Whether one of the cell's coordinates is among the values.
+    boolean has(Enum<?>... values) {
+        return !Collections.disjoint(List.of(kind, damage, part, role, then), List.of(values));
+    }
+
+    /// Returns what the cells that differ only in their operation have in common.
+    List<Enum<?>> row() {
+        return List.of(kind, damage, part, role);
+    }
+
+    /// Returns the number of the damaged copy. Copy 0 begins as the primary.
+    int victim() {
+        return role == Role.PRIMARY ? 0 : 1;
+    }
+
+    @Override
+    public String toString() {
+        return "%s/%s/%s/%s/%s".formatted(kind, damage, part, role, then).toLowerCase(Locale.ROOT);
+    }
+}

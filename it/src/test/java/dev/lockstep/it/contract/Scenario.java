@@ -1,0 +1,409 @@
+package dev.lockstep.it.contract;
+
+import dev.lockstep.block.BlockDeviceContract;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.it.contract.Cell.Damage;
+import dev.lockstep.it.contract.Cell.Kind;
+import dev.lockstep.it.contract.Cell.Operation;
+import dev.lockstep.it.contract.Cell.Part;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.qmp.QmpException;
+import java.io.Closeable;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Arrays;
+import java.util.EnumSet;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.Callable;
+
+/// Runs cells of one row on the same disk, and holds them to each [Clause]. Each cell ends with a repaired disk.
+///
+/// The disk lies within one region of the write-intent bitmap, and is written shortly before the damage. That is the
+/// hard case, in which a crash leaves the checksums in doubt.
+final class Scenario implements Redundancy.Judge, Closeable {
+    static final int BLOCK = 4096;
+
+    /// The offset of the block that damage to the data hits.
+    static final int DAMAGED = 2 * BLOCK;
+
+    /// The offset of a block that is written after the damage.
+    private static final int LATER = 4 * BLOCK;
+
+    private static final int SIZE = 8 * BLOCK;
+
+    /// The limits that the cell has needed.
+    final Set<Limit> limits = EnumSet.noneOf(Limit.class);
+
+    private Cell cell;
+private boolean isCreated;
+    private final Random random;
+    private final Redundancy disk;
+    private final Map<Nonce, byte[]> snapshots = new LinkedHashMap<>();
+    private byte[] content = new byte[SIZE];
+    private byte[] checkpoint = content;
+    private final Injury injury;
+    private String lastRefusal = "none";
+
+    Scenario(Cell cell, Path directory, ArbiterOptions arbiter) {
+        this.cell = cell;
+        random = Seeds.scrambled(Seeds.get() * 31 + cell.toString().hashCode());
+        disk = new Nodes(cell, directory, this, arbiter);
+injury = new Injury(cell, disk.host(cell.victim()), disk.files(cell.part()), random);
+    }
+
+    void run(Cell next) throws Exception {
+        cell = next;
+        limits.clear();
+        lastRefusal = "none";
+        if (!isCreated) {
+            create();
+            isCreated = true;
+        }
+        prepare();
+        operate();
+        checkReads();
+        write(LATER + BLOCK, BLOCK, WriteFlag.DURABLE);
+        checkGoodCopy();
+        repair();
+        checkReads();
+injury.close();
+    }
+
+    private void create() throws Exception {
+        for (int copy : disk.copies()) {
+            disk.createImage(copy, SIZE);
+        }
+        disk.create();
+        write(0, SIZE, WriteFlag.DURABLE);
+        // A clean stop stores the checksums, clears the bitmap and changes the state.
+        if (cell.has(Damage.OLDER, Damage.DROPPED_WRITE) && !cell.has(Part.DATA, Part.JOURNAL)) {
+            disk.stop(disk.copies());
+            injury.remember();
+            disk.start();
+            disk.recover();
+        }
+    }
+
+    private void prepare() throws Exception {
+        if (disk instanceof Nodes nodes) {
+            retry("the first roles", () -> {
+                nodes.switchover(0);
+                nodes.recover();
+                return true;
+            });
+        }
+        write(0, SIZE, WriteFlag.DURABLE);
+        if (cell.kind().hasMembers() && (snapshots.isEmpty() || cell.has(Part.DATA))) {
+            snapshot();
+        }
+        if (cell.has(Part.DATA) || (cell.has(Part.JOURNAL) && cell.kind().hasMembers())) {
+            injury.remember();
+        }
+        if (cell.kind().hasMembers() && cell.has(Part.JOURNAL)) {
+            snapshot();
+        }
+        if (cell.kind().hasCheckpoints()) {
+            nodes().checkpoint();
+            checkpoint = content.clone();
+if (cell.has(Part.JOURNAL)) {
+injury.remember();
+}
+        }
+        write(0, BLOCK, WriteFlag.DURABLE);
+        // Rot and read errors may hit a block that the snapshot or the checkpoint still shares with the disk.
+        if (cell.has(Damage.OLDER, Damage.DROPPED_WRITE) || random.nextBoolean()) {
+            write(DAMAGED, BLOCK, WriteFlag.DURABLE);
+        }
+    }
+
+    private void operate() throws Exception {
+        if (!cell.has(Operation.RESTART, Operation.CRASH, Operation.CRASH_OF_PEER, Operation.CRASH_OF_ALL, Operation.RESYNC)) {
+            injury.inflict();
+        }
+        switch (cell.then()) {
+            case READ -> checkStandbyGuest();
+            case PARTIAL_WRITE -> write(DAMAGED + 512, 512, WriteFlag.DURABLE);
+            case RESTART -> {
+                disk.stop(disk.copies());
+                injury.inflict();
+                disk.start();
+            }
+            case CRASH -> crash(List.of(cell.victim()));
+            case CRASH_OF_PEER -> crash(List.of(1 - cell.victim()));
+            case CRASH_OF_ALL -> crash(disk.copies());
+            case RESYNC -> {
+                disk.stop(List.of(1));
+                write(LATER, BLOCK, WriteFlag.DURABLE);
+                injury.inflict();
+                disk.start();
+                awaitResync();
+            }
+            case SWITCHOVER -> command(() -> nodes().switchover(1));
+            case RESIZE -> {
+                command(() -> disk.grow(2 * SIZE));
+                content = Arrays.copyOf(content, 2 * SIZE);
+                write(SIZE, BLOCK, WriteFlag.DURABLE);
+            }
+            case REVERT -> {
+                if (cell.kind().hasMembers()) {
+                    revert();
+                } else {
+                    rollBack();
+                }
+            }
+            case REPAIR -> {
+                write(LATER, BLOCK, WriteFlag.DURABLE);
+                repair();
+            }
+        }
+    }
+
+    /// Lets a resync meet the damage before a client's read can repair it.
+    private void awaitResync() throws Exception {
+        if (!cell.has(Damage.NO_SPACE) && Files.exists(disk.image(cell.victim()))) {
+            disk.recover();
+        }
+    }
+
+    /// Cuts the power of some hosts, of which one loses an unflushed write.
+    private void crash(List<Integer> copies) throws Exception {
+        Path loser = disk.image(copies.get(random.nextInt(copies.size())));
+        byte[] flushed = Arrays.copyOfRange(content, LATER, LATER + BLOCK);
+        try (FaultyDrive syncs = new FaultyDrive(FaultyDrive.Kind.COUNT_SYNCS, loser, 0)) {
+            write(LATER, BLOCK, WriteFlag.NONE);
+            cutPower(copies);
+            if (syncs.end() == 0) {
+                Injury.overwrite(loser, LATER, flushed);
+            }
+        }
+        injury.inflict();
+        disk.start();
+        if (random.nextBoolean()) {
+            awaitResync();
+        }
+        // The write may be lost unless a good copy has kept its power.
+        if (copies.size() > 1 || (cell.has(Operation.CRASH_OF_PEER) && cell.kind().copies == 2)) {
+            request(() -> {
+                if (Arrays.equals(flushed, DiskModel.read(disk.client(), LATER, BLOCK))) {
+                    System.arraycopy(flushed, 0, content, LATER, BLOCK);
+                }
+            });
+        }
+    }
+
+    private void cutPower(List<Integer> copies) throws Exception {
+        Path hosts = copies.size() == 1 ? disk.host(copies.getFirst()) : disk.directory.resolve("?");
+        try (var _ = new FaultyDrive(FaultyDrive.Kind.POWERLESS, hosts.resolve("*"), 0)) {
+            disk.crash(copies);
+        }
+    }
+
+    private void snapshot() throws Exception {
+        command(() -> snapshots.put(nodes().snapshot(), content.clone()));
+    }
+
+    private void revert() throws Exception {
+        snapshot();
+        write(DAMAGED, BLOCK, WriteFlag.DURABLE);
+        for (Map.Entry<Nonce, byte[]> snapshot : List.copyOf(snapshots.entrySet()).reversed().subList(0, 2)) {
+            command(() -> nodes().revert(snapshot.getKey()));
+            content = snapshot.getValue().clone();
+            checkReads();
+        }
+    }
+
+    private void rollBack() throws Exception {
+        write(DAMAGED, BLOCK, WriteFlag.DURABLE);
+        cutPower(List.of(0));
+        try {
+            nodes().rollBack();
+            content = checkpoint;
+        } catch (QmpException e) {
+            breach(Clause.REVERTIBLE, e.description());
+        }
+        disk.start();
+        awaitResync();
+    }
+
+    /// Runs an operator's command. It may be rejected because of the damage, but must work after the repair.
+    private void command(Redundancy.Step command) throws Exception {
+        try {
+            command.run();
+        } catch (IOException e) {
+            lastRefusal = e.toString();
+            injury.freeSpace();
+            retry("the command", () -> {
+                disk.recover();
+                disk.repair();
+                command.run();
+                return true;
+            });
+        }
+    }
+
+    /// A copy can leave between the status and a command, because it has only now met the damage.
+    private void retry(String what, Callable<Boolean> attempt) {
+        Redundancy.until(what, () -> {
+            try {
+                return attempt.call();
+            } catch (IOException e) {
+                lastRefusal = e.toString();
+                return false;
+            }
+        });
+    }
+
+    private void repair() {
+        injury.freeSpace();
+        retry("a verification without faults", () -> {
+            disk.recover();
+            if (disk.verify()) {
+                return true;
+            }
+            disk.repair();
+            return false;
+        });
+        for (int copy : disk.copies()) {
+            imageFault(copy).ifPresent(it -> breach(Clause.TRUE_STATUS, it));
+        }
+        retry("the snapshots on every member", () -> {
+            boolean complete = snapshots.keySet().stream().allMatch(id -> checkSnapshot(id) == cell.kind().copies);
+            if (!complete) {
+                disk.repair();
+            }
+            return complete;
+        });
+    }
+
+    private void write(int offset, int length, Set<WriteFlag> flags) throws Exception {
+        byte[] data = BlockDeviceContract.randomBytes(random, length);
+        request(() -> disk.client().write(offset, ByteBuffer.wrap(data), flags));
+        System.arraycopy(data, 0, content, offset, length);
+    }
+
+    /// Runs a client's request. If a limit lets it fail, it must work after the repair.
+    private void request(Redundancy.Step request) throws Exception {
+        try {
+            request.run();
+        } catch (BlockException e) {
+            breach(Clause.NO_ERROR, e.getMessage());
+            injury.freeSpace();
+            disk.disconnect();
+            disk.recover();
+            disk.repair();
+            request.run();
+        }
+    }
+
+    private void checkReads() throws Exception {
+        request(() -> checkData("the disk", content, DiskModel.read(disk.client(), 0, content.length)));
+        for (Nonce id : snapshots.keySet()) {
+            if (checkSnapshot(id) == 0) {
+                breach(Clause.REVERTIBLE, "no member can read the snapshot");
+            }
+        }
+    }
+
+    /// Returns how many members can read a snapshot.
+    private int checkSnapshot(Nonce id) {
+        int readable = 0;
+        for (int copy : disk.copies()) {
+            Optional<byte[]> found = nodes().readSnapshot(copy, id);
+            if (found.isPresent()) {
+                checkData("the snapshot on " + Redundancy.name(copy), Objects.requireNonNull(snapshots.get(id)), found.get());
+                readable++;
+            }
+        }
+        return readable;
+    }
+
+    /// In `colo` mode, the secondary has a client of its own, which sees the checkpoint.
+    private void checkStandbyGuest() throws IOException {
+        if (cell.has(Kind.PAIR_COLO)) {
+            try (RemoteDevice guest = nodes().connect(1)) {
+                checkData("the checkpoint", checkpoint, DiskModel.read(guest, 0, SIZE));
+            } catch (BlockException e) {
+                breach(Clause.REVERTIBLE, e.getMessage());
+            }
+        }
+    }
+
+    private void checkData(String what, byte[] expected, byte[] found) {
+        difference(what, expected, found).ifPresent(it -> breach(Clause.RIGHT_DATA, it));
+    }
+
+    /// A good copy may still be catching up with other blocks, but never loses the one that the damage has hit.
+    private void checkGoodCopy() throws IOException {
+        for (int copy : disk.copies()) {
+            if (copy != cell.victim() && Arrays.equals(content, DAMAGED, DAMAGED + BLOCK, Files.readAllBytes(disk.image(copy)), DAMAGED, DAMAGED + BLOCK)) {
+                return;
+            }
+        }
+        if (imageFault(cell.victim()).isPresent()) {
+            breach(Clause.GOOD_COPY, "no image has the damaged block");
+        }
+    }
+
+    private Optional<String> imageFault(int copy) {
+        String what = "the image of " + Redundancy.name(copy);
+        try {
+            return difference(what, content, Files.readAllBytes(disk.image(copy)));
+        } catch (IOException e) {
+            return Optional.of(what + " is unreadable: " + e);
+        }
+    }
+
+    private static Optional<String> difference(String what, byte[] expected, byte[] found) {
+        int at = Arrays.mismatch(expected, found);
+        return at < 0 ? Optional.empty() : Optional.of("%s is wrong in block %d".formatted(what, at / BLOCK));
+    }
+
+    @Override
+    public boolean waives(Clause clause) {
+        return Limit.waiving(clause, cell).isPresent();
+    }
+
+    @Override
+    public void repairDrive() {
+        injury.close();
+    }
+
+    @Override
+    public void breach(Clause clause, String detail) {
+        limits.add(Limit.waiving(clause, cell).orElseThrow(() -> new AssertionError(clause + ": " + detail)));
+    }
+
+    private Nodes nodes() {
+        return (Nodes) disk;
+    }
+
+    
+
+    String damagedPlace() {
+        return String.valueOf(injury);
+    }
+
+    @Override
+    public void close() throws IOException {
+        injury.close();
+        disk.close();
+    }
+
+    @Override
+    public String toString() {
+        return "last refusal: " + lastRefusal + disk;
+    }
+}
