@@ -4,12 +4,16 @@ import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.BlockCopy.Check;
+import dev.lockstep.block.checksum.BlockCopy.Proof;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.OptionalInt;
 import java.util.TreeMap;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /// Reads ranges that have failed a check, and rewrites their bad blocks. Thread-safe.
 ///
@@ -19,6 +23,7 @@ final class BlockRepair {
     private final BlockDevice image;
     private final CheckedBlocks blocks;
     private final BlockLedger ledger;
+    private final AtomicInteger fetches = new AtomicInteger();
 
     volatile BlockSource source = _ -> Map.of();
 
@@ -34,7 +39,29 @@ final class BlockRepair {
     int read(long offset, ByteBuffer data) throws BlockException {
         Map<Long, Integer> wanted = new TreeMap<>();
         int bad = rewrite(offset, data, Map.of(), wanted);
-        return wanted.isEmpty() ? bad : rewrite(offset, data, source.fetch(wanted), new TreeMap<>());
+        return wanted.isEmpty() ? bad : rewrite(offset, data, fetch(wanted), new TreeMap<>());
+    }
+
+    private Map<Long, ByteBuffer> fetch(Map<Long, Integer> wanted) {
+        fetches.incrementAndGet();
+        try {
+            return source.fetch(wanted);
+        } finally {
+            fetches.decrementAndGet();
+        }
+    }
+
+    /// Whether a request waits for another replica.
+    boolean isFetching() {
+        return fetches.get() > 0;
+    }
+
+    /// A fetched copy does not count as current, because writes continue on its replica.
+    private static boolean isRight(ByteBuffer copy, OptionalInt expected) {
+        boolean matches = expected.isPresent() && ChecksumFile.matches(expected.getAsInt(), copy, copy.position());
+        BlockCopy fetched = new BlockCopy(0, Check.UNCHECKED, matches ? Proof.CONFIRMED : Proof.NONE, false);
+        return BlockVerdict.of(List.of(BlockCopy.BAD, fetched), Voters.NONE, BlockVerdict.NONE)
+                .isDecided();
     }
 
     /// @param wanted receives the checksums of the bad blocks that `copies` lacks
@@ -50,10 +77,7 @@ final class BlockRepair {
                 if (states.get(index) == BlockState.BAD) {
                     OptionalInt expected = blocks.expected(number);
                     ByteBuffer copy = copies.get(at);
-                    if (copy == null
-                            || copy.remaining() != block.remaining()
-                            || expected.isEmpty()
-                            || !ChecksumFile.matches(expected.getAsInt(), copy, copy.position())) {
+                    if (copy == null || copy.remaining() != block.remaining() || !isRight(copy, expected)) {
                         expected.ifPresent(checksum -> wanted.put(at, checksum));
                         continue;
                     }

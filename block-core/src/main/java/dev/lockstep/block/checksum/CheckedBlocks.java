@@ -14,10 +14,10 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
 import dev.lockstep.block.checksum.RangeSet.Run;
-import dev.lockstep.block.file.PageCache;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.BitSet;
 import java.util.List;
 import java.util.OptionalInt;
 import java.util.Set;
@@ -34,6 +34,8 @@ final class CheckedBlocks {
     /// Makes a block and its checksum change together.
     final RangeLock ranges = new RangeLock(BLOCK_BYTES);
 
+    final DriveReader drive;
+
     private final BlockDevice image;
     private final ChecksumStore store;
     private final ChecksumFile checksums;
@@ -47,6 +49,7 @@ final class CheckedBlocks {
         this.store = store;
         this.checksums = store.checksums;
         this.ledger = store.ledger;
+        drive = new DriveReader(store::hasFlushFailed, System::nanoTime);
     }
 
     /// Returns one block of a buffer, counted from its position.
@@ -60,7 +63,7 @@ final class CheckedBlocks {
         long first = offset / BLOCK_BYTES;
         int count = Math.ceilDiv(data.remaining(), BLOCK_BYTES);
         if (ledger.nextFault(first) < first + count
-                || !(mayBlock ? isReadable(image, offset, data) : image.readNow(offset, data.duplicate()))) {
+                || !(mayBlock ? isReadable(offset, data) : drive.readNow(image, offset, data))) {
             return false;
         }
         int[] stored = checksums.read(first, count, mayBlock);
@@ -73,38 +76,20 @@ final class CheckedBlocks {
         return stored != null;
     }
 
-    private boolean isReadable(BlockDevice reader, long offset, ByteBuffer data) throws BlockException {
-        return succeeds(() -> reader.read(offset, data.duplicate()))
-                || (data.remaining() <= BLOCK_BYTES && isOnDrive(reader, offset, data));
-    }
-
-    /// Reads with direct I/O. In the page cache, one bad sector fails all blocks that share its folio.
-    private boolean isOnDrive(BlockDevice reader, long offset, ByteBuffer block) throws BlockException {
-        return succeeds(() -> PageCache.bypassing(() -> reader.read(offset, block.duplicate())));
-    }
-
-    private boolean succeeds(PageCache.Reading reading) throws BlockException {
-        try {
-            reading.run();
-            return true;
-        } catch (BlockException e) {
-            if (e.kind() != Kind.IO || store.hasFlushFailed()) {
-                throw e;
-            }
-            return false;
-        }
+    private boolean isReadable(long offset, ByteBuffer data) throws BlockException {
+        return drive.read(image, offset, data).isEmpty();
     }
 
     /// Reads and checks a range that the caller has locked, and records the bad blocks.
     Inspection inspect(BlockDevice reader, long offset, ByteBuffer data) throws BlockException {
         long first = offset / BLOCK_BYTES;
-        boolean isRead = isReadable(reader, offset, data);
+        BitSet unreadable = drive.read(reader, offset, data);
         int[] stored = checksums.read(first, Math.ceilDiv(data.remaining(), BLOCK_BYTES));
         List<BlockState> states = new ArrayList<>(stored.length);
         List<Integer> found = new ArrayList<>(stored.length);
         for (int index = 0; index < stored.length; index++) {
             long block = first + index;
-            boolean readable = isRead || isOnDrive(reader, block * BLOCK_BYTES, block(data, index));
+            boolean readable = !unreadable.get(index);
             int checksum = ChecksumFile.checksum(block(data, index), 0);
             BlockState state =
                     readable ? ledger.judge(block, ChecksumFile.matches(stored[index], checksum)) : BlockState.BAD;
@@ -148,7 +133,7 @@ final class CheckedBlocks {
         long offset = block * BLOCK_BYTES;
         ByteBuffer data = CopyBuffers.take().limit((int) Math.min(BLOCK_BYTES, image.size() - offset));
         try {
-            return isReadable(image, offset, data)
+            return isReadable(offset, data)
                     ? OptionalInt.of(ChecksumFile.checksum(data, 0))
                     : OptionalInt.empty();
         } finally {
@@ -228,6 +213,7 @@ final class CheckedBlocks {
             throw e;
         }
         if (isWritten && checksums.write(first, computed, mayBlock)) {
+            drive.forget(first, first + computed.length);
             ledger.written(first, first + computed.length);
             return true;
         }
@@ -272,6 +258,7 @@ final class CheckedBlocks {
             throw e;
         }
         checksums.zero(first, end);
+        drive.forget(first, end);
         ledger.written(first, end);
     }
 

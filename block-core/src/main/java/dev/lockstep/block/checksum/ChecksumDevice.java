@@ -19,7 +19,6 @@ import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.util.List;
-import java.util.OptionalInt;
 import java.util.Set;
 import java.util.function.LongConsumer;
 import java.util.function.LongToIntFunction;
@@ -41,6 +40,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     private final BlockLedger ledger;
     private final CheckedBlocks blocks;
     private final BlockRepair repair;
+    private final BlockEvidence evidence;
 
     private ChecksumDevice(BlockDevice image, ChecksumStore store) {
         super(image);
@@ -48,6 +48,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         ledger = store.ledger;
         blocks = new CheckedBlocks(image, store);
         repair = new BlockRepair(image, blocks, ledger);
+        evidence = new BlockEvidence(image, store, blocks);
     }
 
     /// Opens an image's checksums, or begins them in a file that has none. [#useMarks] precedes the first request.
@@ -86,7 +87,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         sync();
     }
 
-    /// Durably sets whether the image receives writes that the bitmap does not mark. A crash then unsettles all of it.
+    /// Durably sets whether the image receives writes that the bitmap does not mark. A crash then makes it unchecked.
     public void setWritesUnmarked(boolean writesUnmarked) throws BlockException {
         store.writesUnmarked = writesUnmarked;
         sync();
@@ -249,12 +250,18 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
             if (!blocks.tryRead(start, block, true)) {
                 return false;
             }
+            boolean isUnverified = isUnsettled(start, 1);
             block.put((int) (offset - start), part, 0, part.limit());
             if (flags.contains(WriteFlag.MAY_UNMAP) && Zeroes.fill(block)) {
                 blocks.zero(start, block.limit(), WriteFlag.UNMAP);
-                return true;
+            } else if (!blocks.write(start, block, true)) {
+                return false;
             }
-            return blocks.write(start, block, true);
+            if (isUnverified) {
+                // The new checksum shows nothing about the rest of the block.
+                ledger.add(Entry.UNSETTLED, start / BLOCK_BYTES, start / BLOCK_BYTES + 1);
+            }
+            return true;
         }
     }
 
@@ -277,49 +284,20 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         }
     }
 
-    /// Judges the data that has been read for the block at an offset. The caller keeps writes away.
-    public BlockState judge(long offset, ByteBuffer block) throws BlockException {
-        long number = offset / BLOCK_BYTES;
-        return ledger.judge(number, ChecksumFile.matches(store.checksums.read(number, 1)[0], block, block.position()));
+    /// Returns what the checksums show about single blocks.
+    public BlockEvidence evidence() {
+        return evidence;
     }
 
-    /// Returns the checksum that identifies the right data of the bad block at an offset even in an outdated copy; 0 if
-    /// there is none. Data in what should be a hole has none, because its checksum may have been erased instead.
-    public int proof(long offset) throws BlockException {
-        long number = offset / BLOCK_BYTES;
-        OptionalInt expected = blocks.expected(number);
-        return expected.isPresent() && ledger.has(Entry.UNREADABLE, number)
-                ? ChecksumFile.asWritten(expected.getAsInt())
-                : expected.orElse(0);
-    }
-
-    /// Whether another replica's copy is the right data for the bad block at an offset: it matches the [#proof], or
-    /// the image has the same data and only the checksum has been erased.
-    public boolean isOriginal(long offset, ByteBuffer copy) throws BlockException {
-        long number = offset / BLOCK_BYTES;
-        int proof = proof(offset);
-        int checksum = ChecksumFile.checksum(copy, copy.position());
-        return proof != 0
-                ? ChecksumFile.matches(proof, checksum)
-                : blocks.expected(number).isPresent() && blocks.found(number).equals(OptionalInt.of(checksum));
-    }
-
-    /// Whether the [#proof] for a bad block shows that another replica's copy is wrong. If the image has the same data,
-    /// and that is not zeroes, the checksum is more likely to be wrong than both copies.
-    public boolean refutes(long offset, ByteBuffer copy) throws BlockException {
-        if (!isBad(offset) || proof(offset) == 0 || isOriginal(offset, copy)) {
-            return false;
-        }
-        long number = offset / BLOCK_BYTES;
-        int checksum = ChecksumFile.checksum(copy, copy.position());
-        return checksum == 0
-                || ledger.has(Entry.LOST, number)
-                || !blocks.found(number).equals(OptionalInt.of(checksum));
+    /// Returns whether a request waits for another replica, or the drive has failed a read slowly since the last call.
+    /// A request that takes long then does not show that the drive hangs. It does not block.
+    public boolean pollRepairActivity() {
+        return blocks.drive.pollSlowFailure() || repair.isFetching();
     }
 
     /// Durably makes the blocks that a range touches fail every read until they are overwritten or repaired.
     ///
-    /// @param proofs returns the [#proof] for the block at an offset
+    /// @param proofs returns the [BlockEvidence#proof] for the block at an offset
     public void markLost(long offset, long length, LongToIntFunction proofs) throws BlockException {
         try (var _ = blocks.ranges.exclusive(offset, length)) {
             for (long at = roundDown(offset); length > 0 && at < offset + length; at += BLOCK_BYTES) {

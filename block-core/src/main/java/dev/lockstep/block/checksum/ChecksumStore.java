@@ -76,7 +76,8 @@ final class ChecksumStore {
                 new ChecksumHeader(imageBytes, label, serial(), hasCrashed, false, ledger.save(), ledger.wrongData())
                         .write(file);
             } else if (hasCrashed && header.writesUnmarked()) {
-                ledger.add(Entry.UNSETTLED, 0, blocks());
+                // No resync compares what is not marked.
+                ledger.add(Entry.UNCHECKED, 0, blocks());
             }
             ledger.forget(blocks(), Long.MAX_VALUE);
         } else {

@@ -37,6 +37,7 @@ final class BeforeImageSaver {
     private final BlockDevice image;
     private final SnapshotJournal journal;
     private final SpaceGuard space;
+    private final SnapshotDevice.SharedCheck shared;
 
     /// Locks cluster numbers.
     private final RangeLock clusters = new RangeLock();
@@ -57,7 +58,8 @@ final class BeforeImageSaver {
         }
     }
 
-    BeforeImageSaver(BlockDevice image, SnapshotJournal journal, SpaceGuard space) {
+    BeforeImageSaver(BlockDevice image, SnapshotJournal journal, SpaceGuard space, SnapshotDevice.SharedCheck shared) {
+        this.shared = shared;
         this.image = image;
         this.journal = journal;
         this.space = space;
@@ -172,13 +174,14 @@ final class BeforeImageSaver {
         }
     }
 
-    /// Adds the entries for some clusters. One that the drive cannot read is recorded as lost, because the write may be
-    /// the only cure for a bad sector.
+    /// Adds the entries for some clusters. One that is unreadable or may be damaged is recorded as lost, because the
+    /// write may be the only cure for it.
     private void read(long key, int count, List<JournalEntry> entries) throws BlockException {
         ByteBuffer old = ByteBuffer.allocate(count * CLUSTER_BYTES);
         long offset = key * CLUSTER_BYTES;
         ByteBuffer present = old.slice(0, (int) Math.min(old.limit(), image.size() - offset));
         try {
+            shared.check(offset, present.limit());
             if (!readNow(offset, present)) {
                 image.read(offset, present);
             }
@@ -197,6 +200,7 @@ final class BeforeImageSaver {
         ByteBuffer old = ByteBuffer.allocate(CLUSTER_BYTES);
         long offset = key * CLUSTER_BYTES;
         try {
+            shared.check(offset, 1);
             image.read(offset, old.slice(0, (int) Math.min(CLUSTER_BYTES, image.size() - offset)));
             return OpenSegment.entries(key, old).getFirst();
         } catch (BlockException e) {

@@ -46,6 +46,15 @@ public final class SnapshotDevice extends FilterDevice {
     /// The ranges of the repairs in flight.
     private final List<Extent> repairs = new CopyOnWriteArrayList<>();
 
+    private volatile SharedCheck sharedCheck = (_, _) -> {};
+
+    /// Decides whether the image's data may count as that of a snapshot.
+    @FunctionalInterface
+    public interface SharedCheck {
+        /// Fails with `IO` if a range of the image may be damaged although it can be read.
+        void check(long offset, long length) throws BlockException;
+    }
+
     SnapshotDevice(
             SegmentDirectory directory,
             BlockDevice image,
@@ -57,7 +66,7 @@ public final class SnapshotDevice extends FilterDevice {
         super(image);
         this.space = space;
         journal = new SnapshotJournal(image.description(), directory, segmentBytes, onDamage);
-        saver = new BeforeImageSaver(image, journal, space);
+        saver = new BeforeImageSaver(image, journal, space, this::checkShared);
         compactor = new Compactor(image.description(), journal, merges);
         journal.exclusively(journal::load);
         compactor.request();
@@ -142,6 +151,16 @@ public final class SnapshotDevice extends FilterDevice {
                 return false;
             }
         };
+    }
+
+    /// Sets the check that precedes each read of the image for a snapshot. Where it fails, so does the read of the
+    /// snapshot, and a before-image is recorded as lost.
+    public void setSharedCheck(SharedCheck check) {
+        sharedCheck = check;
+    }
+
+    void checkShared(long offset, long length) throws BlockException {
+        sharedCheck.check(offset, length);
     }
 
     /// Whether no snapshot shares any part of a range with the image. It does not block.

@@ -28,6 +28,7 @@ final class SnapshotView extends FilterDevice {
 
             @Override
             public void read(long offset, ByteBuffer target) throws BlockException {
+                device.checkShared(offset, target.remaining());
                 device.read(offset, target);
             }
 

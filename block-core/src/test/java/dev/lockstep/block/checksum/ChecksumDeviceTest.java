@@ -138,6 +138,10 @@ class ChecksumDeviceTest {
         }
     }
 
+    private boolean isConfirmed(long offset, ByteBuffer copy) throws BlockException {
+        return device.evidence().weigh(offset, copy) == BlockCopy.Proof.CONFIRMED;
+    }
+
     private void offer(int value) {
         device.repairFrom(_ -> Map.of(0L, block(value)), _ -> {});
     }
@@ -256,7 +260,7 @@ class ChecksumDeviceTest {
         device.markLost(0, BLOCK_BYTES, _ -> ChecksumFile.checksum(block(2), 0));
         device = open();
         settle();
-        assertFalse(device.isOriginal(0, block(1)));
+        assertFalse(isConfirmed(0, block(1)));
         assertBad(0);
         offer(2);
         assertEquals(block(2), read(0));
@@ -268,16 +272,16 @@ class ChecksumDeviceTest {
         write(0, 0);
         image.put(0, 1);
         assertBad(0);
-        assertTrue(device.isOriginal(0, block(0)));
-        assertFalse(device.isOriginal(0, block(1)));
+        assertTrue(isConfirmed(0, block(0)));
+        assertFalse(isConfirmed(0, block(1)));
 
         write(0, 1);
         device.stop();
         file.put(ChecksumHeader.BYTES, 0);
         device = open();
         assertBad(0);
-        assertFalse(device.isOriginal(0, block(0)));
-        assertTrue(device.isOriginal(0, block(1)));
+        assertFalse(isConfirmed(0, block(0)));
+        assertTrue(isConfirmed(0, block(1)));
     }
 
     @Test
@@ -288,7 +292,7 @@ class ChecksumDeviceTest {
         assertBad(0);
         device.writeBack();
         device = open();
-        assertTrue(device.isOriginal(0, block(1)));
+        assertTrue(isConfirmed(0, block(1)));
     }
 
     @Test

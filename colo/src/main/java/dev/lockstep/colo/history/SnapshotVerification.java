@@ -1,5 +1,9 @@
 package dev.lockstep.colo.history;
 
+import dev.lockstep.block.checksum.BlockCopy;
+import dev.lockstep.block.checksum.BlockCopy.Check;
+import dev.lockstep.block.checksum.BlockVerdict;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.block.journal.SnapshotScrub;
 import dev.lockstep.block.journal.SnapshotScrub.Findings;
@@ -8,7 +12,6 @@ import dev.lockstep.colo.Side.SnapshotFault;
 import dev.lockstep.colo.link.Peer;
 import java.io.IOException;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
@@ -106,22 +109,20 @@ public final class SnapshotVerification implements AutoCloseable {
 
     private SnapshotFault settle(Piece piece, Map<String, Long> votes, boolean repair, Optional<String> preferred)
             throws IOException, InterruptedException {
-        Optional<String> right = votes.keySet().stream()
-                .filter(member -> 2 * Collections.frequency(votes.values(), votes.get(member)) > votes.size())
-                .findFirst()
-                .or(() -> preferred.filter(votes::containsKey));
-        if (right.isEmpty()) {
-            return fault(piece, SnapshotFault.NO_MAJORITY, List.copyOf(votes.keySet()));
+        List<String> voters = List.copyOf(votes.keySet());
+        BlockVerdict verdict = BlockVerdict.of(
+                votes.values().stream().map(it -> BlockCopy.of(it, Check.CHECKED)).toList(),
+                Voters.ALL,
+                preferred.filter(voters::contains).map(voters::indexOf).orElse(BlockVerdict.NONE));
+        if (!verdict.isDecided()) {
+            return fault(piece, SnapshotFault.NO_MAJORITY, voters);
         }
-        List<String> wrong = votes.entrySet().stream()
-                .filter(vote -> !vote.getValue().equals(votes.get(right.get())))
-                .map(Map.Entry::getKey)
-                .toList();
+        List<String> wrong = verdict.wrong().stream().map(voters::get).toList();
         if (!repair) {
             return fault(piece, SnapshotFault.DIFFERS, wrong);
         }
         for (String member : wrong) {
-            client(right.get()).copy(piece, client(member));
+            client(voters.get(verdict.right())).copy(piece, client(member));
         }
         return fault(piece, SnapshotFault.REPAIRED, wrong);
     }

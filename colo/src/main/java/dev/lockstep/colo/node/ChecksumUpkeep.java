@@ -11,6 +11,7 @@ import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -73,6 +74,18 @@ final class ChecksumUpkeep {
         }
         monitor.report(
                 new QuorumEvent.ReportBad(QuorumEvent.Operation.READ, error, PairNodes.LOCAL, offset, BLOCK_BYTES));
+    }
+
+    /// Keeps a mismatch out of the snapshots until this replica has been compared with another. A block that the image
+    /// shares with a snapshot has not been written since its checksum was synced, so a crash does not explain one.
+    void checkShared(long offset, long length) throws BlockException {
+        ChecksumDevice device = executor.checksums().device().orElse(null);
+        if (device != null && device.isUnsettled(offset, length)) {
+            ReplicaState node = executor.actor().node();
+            if (node.role() == Role.PRIMARY ? node.awaitsComparison() : !node.isReconciled()) {
+                device.evidence().requireMatch(offset, length);
+            }
+        }
     }
 
     /// Begins the work that is due. Only the actor's thread calls this.

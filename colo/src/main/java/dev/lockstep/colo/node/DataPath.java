@@ -172,9 +172,11 @@ final class DataPath implements AutoCloseable {
         }
     }
 
-    /// Flushes the local disk. A failure is also reported to the state machine.
-    void flushDisk() throws BlockException {
+    /// Flushes the local disk for a snapshot, and syncs its checksums. A failure of the disk is also reported to the
+    /// state machine.
+    void flushWithChecksums() throws BlockException {
         disk.flush();
+        boolean _ = syncChecksums();
     }
 
     void carryOut(Action action, Actor actor, MemberAddresses peers) {

@@ -8,11 +8,17 @@ import java.util.concurrent.ConcurrentHashMap;
 /// Finds local I/O that has exceeded its time-out. The I/O's own thread may be blocked in the kernel, so
 /// another thread polls. Thread-safe.
 final class IoWatchdog {
+    /// How many time-outs an operation may last, however often it is extended.
+    private static final int TIMEOUTS_MAX = 6;
+
     private final long timeoutNanos;
     private final Set<Operation> running = ConcurrentHashMap.newKeySet();
 
     /// The [System#nanoTime] before which no operation counts as having begun.
     private volatile long restartedNanos = System.nanoTime();
+
+    /// The [System#nanoTime] of the last [#extend].
+    private volatile long extendedNanos = restartedNanos;
 
     IoWatchdog(Duration timeout) {
         timeoutNanos = timeout.toNanos();
@@ -71,15 +77,22 @@ final class IoWatchdog {
         restartedNanos = System.nanoTime();
     }
 
+    /// Restarts the time-out of all operations, because a repair makes progress and any of them may wait for it. That
+    /// is limited, so that repairs hide neither a request that hangs nor a drive that fails every read slowly.
+    void extend() {
+        extendedNanos = System.nanoTime();
+    }
+
     /// Returns one of the operations that have exceeded the time-out since the last call.
     Optional<Operation> poll() {
         if (running.isEmpty() || System.nanoTime() - restartedNanos <= timeoutNanos) {
             return Optional.empty();
         }
         long now = System.nanoTime();
+        int timeouts = now - extendedNanos <= timeoutNanos ? TIMEOUTS_MAX : 1;
         Operation found = null;
         for (Operation operation : running) {
-            if (!operation.overdue && now - operation.beganNanos > timeoutNanos) {
+            if (!operation.overdue && (now - operation.beganNanos) / timeouts > timeoutNanos) {
                 operation.overdue = true;
                 found = operation;
             }

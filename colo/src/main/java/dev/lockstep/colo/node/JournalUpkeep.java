@@ -88,9 +88,14 @@ final class JournalUpkeep {
         if (lost.isEmpty() || (lost.equals(before) && ++rounds % REPAIR_ROUNDS != 0)) {
             return;
         }
-        for (Peer member : members.get()) {
+        repair(device, members.get());
+    }
+
+    /// Fetches the lost clusters that the other members have.
+    static void repair(SnapshotDevice device, List<Peer> members) throws InterruptedException {
+        for (Peer member : members) {
             try {
-                if (HistoryTransfer.repair(device, member)) {
+                while (HistoryTransfer.repair(device, member)) {
                     LOG.info("{}: lost blocks of its snapshots were copied from another member", device.description());
                 }
             } catch (IOException e) {

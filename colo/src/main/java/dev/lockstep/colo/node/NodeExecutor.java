@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
@@ -129,6 +130,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         fence = PeerProbe.fence(options, this::silentPrimary);
         reporter = resources.add(new NodeReporter(options, hosting, monitor, first.node(), fence));
         actor = new Actor(options.name, first, this, options.arbiter, this);
+        journal.device().ifPresent(it -> it.setSharedCheck(upkeep::checkShared));
         journal.reportTo(actor::post);
         serve(first.node());
     }
@@ -292,10 +294,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         switch (action) {
             case Action.Send(long call, String member, Message.Request request) -> peer.send(call, member, request);
             case Action.Demote(long ticket) -> demote(ticket);
-            case Action.TakeSnapshot it -> journal.take(it, path::flushDisk);
+            case Action.TakeSnapshot it -> journal.take(it, path::flushWithChecksums);
             case Action.DeleteBoundary it -> journal.delete(it);
             case Action.CopySnapshots it -> journal.copy(it, peer);
-            case Action.Revert it -> journal.revert(it, exports::awaitUnused);
+            case Action.Revert it -> journal.revert(it, exports::awaitUnused, this::otherMembers);
             case Action.Grow grow -> grow(grow);
             case Action.TestDisk(long ticket)
             when damage.pending().isPresent() -> {
@@ -334,13 +336,20 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (options.imageLayer.isWaiting()) {
             watch.restartTimeouts();
         }
+        if (checksums.device().filter(ChecksumDevice::pollRepairActivity).isPresent()) {
+            watch.extendTimeouts();
+        }
         watch.checkTimeouts();
         damage.update(actor.node());
-        journal.tick(() -> actor.node().membership().stream()
+        journal.tick(this::otherMembers);
+        upkeep.tick(actor.node());
+    }
+
+    private List<Peer> otherMembers() {
+        return actor.node().membership().stream()
                 .flatMap(it -> it.members().stream())
                 .flatMap(it -> peer.peer(it.name()).stream())
-                .toList());
-        upkeep.tick(actor.node());
+                .toList();
     }
 
     private void flushPeer() {

@@ -263,8 +263,12 @@ final class NodeJournal implements AutoCloseable {
     }
 
     /// @param volume supplies the primary's edge when its clients have left it
-    void revert(Action.Revert action, SnapshotWriteBack.Target volume) {
-        start(action.ticket(), () -> SnapshotWriteBack.run(this, action.id(), volume));
+    void revert(Action.Revert action, SnapshotWriteBack.Target volume, Supplier<List<Peer>> members) {
+        start(action.ticket(), () -> {
+            // The revert writes zeroes in place of the clusters that are still lost.
+            JournalUpkeep.repair(require(), members.get());
+            SnapshotWriteBack.run(this, action.id(), volume);
+        });
     }
 
     private Thread start(long ticket, Actor.Work work) {

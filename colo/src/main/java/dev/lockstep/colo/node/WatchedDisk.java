@@ -89,6 +89,11 @@ final class WatchedDisk {
         watchdog.restart();
     }
 
+    /// See [IoWatchdog#extend].
+    void extendTimeouts() {
+        watchdog.extend();
+    }
+
     /// Reports the I/O that has exceeded the time-out since the last call. It does not block.
     void checkTimeouts() {
         watchdog.poll().ifPresent(late -> Thread.startVirtualThread(() -> report(late.range(), late.reason(), false)));

@@ -47,6 +47,13 @@ final class AckPolicy {
             return !needed.holds();
         }
 
+        /// Whether writes wait for a peer to return, or for the decision to continue without it.
+        boolean lacksPeer() {
+            return needed.holds()
+                    || peers.stream().filter(it -> needed.sessions().contains(it.session) && it.gate.failure() == null).count()
+                            < needed.sessions().size();
+        }
+
         /// Returns the peers that must complete a request, and were attached after it began.
         List<AttachedPeer> missedBy(ReplicatedRequest request) {
             return peers.stream()
@@ -106,6 +113,22 @@ final class AckPolicy {
     void awaitNoHold() throws BlockException {
         if (policy.needed.holds()) {
             Policy _ = awaitUntil(now -> !now.needed.holds(), System.nanoTime());
+        }
+    }
+
+    /// Waits after a read that no peer could repair, if a write would wait for a peer too.
+    ///
+    /// @param tried the policy at the start of the read
+    /// @param begin when the read first failed, by [System#nanoTime]
+    /// @return whether the peers have changed, so that the read should be repeated
+    boolean awaitPeers(Policy tried, long begin) throws BlockException {
+        try {
+            return !awaitUntil(now -> !now.equals(tried) || !now.lacksPeer(), begin).equals(tried);
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.TIMEOUT) {
+                throw e;
+            }
+            return false;
         }
     }
 

@@ -24,6 +24,9 @@ final class AttachedPeer {
     /// Whether a range that the local disk cannot read may be taken from this peer during its resync.
     volatile boolean repairSource;
 
+    /// Whether the peer was outdated when its resync began. Its data then only repeats the primary's, and has no vote.
+    volatile boolean wasOutdated;
+
     /// Whether every write that the peer has missed is left to its resync. Only then does a flush on both nodes
     /// show that the peer has the other writes.
     volatile boolean hasRecentWrites;

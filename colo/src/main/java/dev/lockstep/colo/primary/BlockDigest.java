@@ -42,7 +42,12 @@ record BlockDigest(long bits) {
         return (bits & CHECKED) != 0;
     }
 
+    /// Returns a number that is the same for equal data.
+    long content() {
+        return bits | CHECKED;
+    }
+
     boolean hasSameData(BlockDigest other) {
-        return isReadable() && (bits | CHECKED) == (other.bits | CHECKED);
+        return isReadable() && content() == other.content();
     }
 }

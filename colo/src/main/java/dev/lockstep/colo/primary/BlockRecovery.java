@@ -7,16 +7,17 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
-import dev.lockstep.block.checksum.BlockState;
+import dev.lockstep.block.checksum.BlockCopy.Check;
+import dev.lockstep.block.checksum.BlockVerdict;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.checksum.ChecksumDevice;
-import dev.lockstep.block.checksum.ResyncChoice;
 import dev.lockstep.colo.Side;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// Handles the blocks that fail their check on the primary or on one peer, as [ResyncChoice] decides.
+/// Handles the blocks that fail their check on the primary or on one peer, as [BlockVerdict] decides.
 ///
 /// A range begins at a block, and its buffer at index 0. The caller has locked it in [OutOfSyncTracker#ranges].
 final class BlockRecovery {
@@ -64,35 +65,20 @@ final class BlockRecovery {
         }
     }
 
-    /// Copies a range in which the primary has bad blocks. One that the peer cannot supply is marked as lost there.
-    void copyAroundBadBlocks(long offset, ByteBuffer data) throws BlockException {
+    /// Reads a range in which the primary has bad blocks. One that no peer can supply is marked as lost on this peer.
+    ///
+    /// @param readable receives the other parts of the range
+    void readAroundBadBlocks(long offset, ByteBuffer data, List<Side.Range> readable) throws BlockException {
         BitSet lost = new BitSet();
-        BitSet undecided = undecided(offset, data.limit());
         for (int at = 0; at < data.limit(); at += BLOCK_BYTES) {
             ByteBuffer block = block(data, at);
-            if (BadBlock.tryRead(local::readLocked, offset + at, block)) {
-                if (!undecided.get(at)) {
-                    peer.gate.write(offset + at, block, WriteFlag.NONE);
-                }
-            } else if (choose(offset + at, block) == ResyncChoice.TAKE) {
-                local.replace(offset + at, block, List.of());
-            } else {
-                lost.set(at, at + block.limit());
-            }
+            lost.set(at, at + block.limit(), !BadBlock.tryRead(local::readLocked, offset + at, block));
         }
         if (!lost.isEmpty()) {
             markLost(offset, lost);
         }
-    }
-
-    /// Reads the peer's copy of a bad block. Even an outdated member may have the data that the checksum describes.
-    private ResyncChoice choose(long offset, ByteBuffer block) throws BlockException {
-        ChecksumDevice checksums = local.checksums().orElse(null);
-        boolean isRead = LocalCopy.read(peer.gate, offset, block);
-        return ResyncChoice.of(
-                BlockState.BAD,
-                isRead ? BlockState.GOOD : BlockState.BAD,
-                isRead && checksums != null && checksums.isBad(offset) && checksums.isOriginal(offset, block));
+        lost.flip(0, data.limit());
+        OutOfSyncTracker.forEachRun(lost, (from, to) -> readable.add(new Side.Range(offset + from, to - from)));
     }
 
     private void markLost(long offset, BitSet bytes) throws BlockException {
@@ -122,39 +108,82 @@ final class BlockRecovery {
         ChecksumDevice checksums = local.checksums().orElse(null);
         ByteBuffer proofs = ByteBuffer.allocate(length);
         for (int at = 0; checksums != null && at + Integer.BYTES <= length; at += BLOCK_BYTES) {
-            // A clone's block can also be bad in its origin, of which this image's checksum says nothing.
-            proofs.putInt(at, checksums.isBad(offset + at) ? checksums.proof(offset + at) : 0);
+            proofs.putInt(at, checksums.evidence().proof(offset + at));
         }
         return proofs;
     }
 
-    /// Whether the peer may have better evidence for a range than a primary that has crashed.
-    boolean mayPreferPeer(long offset, long length) {
-        return peer.repairSource
-                && local.checksums()
-                        .filter(it -> it.isUnsettled(offset, length))
-                        .isPresent();
+    /// Whether another copy of a range may have better evidence than the primary's. It does not block.
+    boolean needsVerdict(long offset, long length) {
+        return local.checksums()
+                .filter(it -> local.comparison.isRunning()
+                        || (it.evidence().hasUnverified(offset, length) && !witnesses(it, offset, length).isEmpty()))
+                .isPresent();
     }
 
-    /// Takes the differing blocks that do not match their checksums from the peer, if they match there or have a
-    /// majority. They are replaced in the buffer and on all other disks. The caller's lock is exclusive.
-    void preferVerified(long offset, ByteBuffer data, List<Side.Range> differing) throws BlockException {
+    /// Returns the peers whose copies count. One that is not in sync may differ in a write that was never acknowledged,
+    /// so it counts only against data that a crash has left in doubt.
+    private List<AttachedPeer> witnesses(ChecksumDevice checksums, long offset, long length) {
+        boolean followsCrash = local.comparison.isRunning() || checksums.isUnsettled(offset, length);
+        return local.peers().stream()
+                .filter(it -> !it.wasOutdated && (it.inSync || (it.repairSource && followsCrash)))
+                .toList();
+    }
+
+    /// Replaces the differing blocks in which the primary is wrong, in the buffer and on all disks. The caller's lock is
+    /// exclusive.
+    ///
+    /// @return the blocks, counted from the offset, in which nothing decides between the primary and a peer in sync
+    BitSet correctPrimary(long offset, ByteBuffer data, List<Side.Range> differing) throws BlockException {
         ChecksumDevice checksums = local.checksums().orElse(null);
-        BitSet doubtful = new BitSet();
+        BitSet disputed = new BitSet();
+        if (checksums == null || differing.isEmpty()) {
+            return disputed;
+        }
+        local.comparison.awaitVoters();
+        List<AttachedPeer> witnesses = witnesses(checksums, offset, data.limit());
+        RangeCopies copies = new RangeCopies(local, witnesses, offset, data);
+        BlockRewrites rewrites = new BlockRewrites(offset, data);
+        boolean serves = !local.comparison.isRunning();
+        boolean allInSync = witnesses.stream().allMatch(it -> it.inSync);
         for (Side.Range range : differing) {
-            int from = (int) (range.offset() - offset);
-            for (int at = from; checksums != null && at < from + range.length(); at += BLOCK_BYTES) {
-                BlockState ours = checksums.judge(offset + at, block(data, at));
-                doubtful.set(
-                        at / BLOCK_BYTES,
-                        ResyncChoice.of(ours, BlockState.GOOD, peer.repairSource) == ResyncChoice.TAKE);
+            for (long at = range.offset(); at < range.offset() + range.length(); at += BLOCK_BYTES) {
+                int block = (int) ((at - offset) / BLOCK_BYTES);
+                Check own = checksums.evidence().check(at, RangeCopies.block(data, block));
+                if (serves && own == Check.CHECKED) {
+                    continue;
+                }
+                // A peer that is not in sync may differ without damage, so one copy must be chosen.
+                BlockVerdict verdict = allInSync
+                        ? BlockVerdict.of(copies.evidence(block, own), Voters.INDEPENDENT, BlockVerdict.NONE)
+                        : BlockVerdict.of(copies.evidence(block, own), Voters.ALL, 0);
+                if (!verdict.isDecided()) {
+                    disputed.set(block);
+                } else if (verdict.wrong().contains(0)) {
+                    List<AttachedPeer> holders = copies.holders(verdict);
+                    boolean restores = serves && (own == Check.UNSETTLED || holders.stream().anyMatch(it -> it.inSync));
+                    rewrites.add(block, copies.copy(verdict.right()).block(block), restores, holders);
+                }
             }
         }
-        try (BlockDevice verified = doubtful.isEmpty() ? null : open(RecoveryExport.EXPORT_SUFFIX)) {
-            for (int from = doubtful.nextSetBit(0), to; verified != null && from >= 0; from = doubtful.nextSetBit(to)) {
-                to = doubtful.nextClearBit(from);
-                int start = from * BLOCK_BYTES;
-                take(verified, offset + start, data.slice(start, Math.min(data.limit(), to * BLOCK_BYTES) - start));
+        BlockException ended = peer.gate.failure();
+        if (ended != null) {
+            throw ended;
+        }
+        for (BlockRewrites.Run run : rewrites.runs()) {
+            local.replace(run);
+        }
+        return disputed;
+    }
+
+    /// Records on the peer that the checksums of some blocks, which it has just received, prove nothing.
+    void markDisputed(long offset, BitSet blocks) throws BlockException {
+        try (BlockDevice scrub = blocks.isEmpty() ? null : open(ScrubDevice.EXPORT_SUFFIX)) {
+            if (scrub != null) {
+                for (int block : blocks.stream().toArray()) {
+                    ScrubDevice.markUndecided(scrub, offset + (long) block * BLOCK_BYTES, 1);
+                }
+                scrub.flush();
             }
         }
     }
@@ -166,33 +195,6 @@ final class BlockRecovery {
         } catch (BlockException _) {
             return null;
         }
-    }
-
-    private void take(BlockDevice verified, long offset, ByteBuffer data) throws BlockException {
-        ByteBuffer theirs = ByteBuffer.allocate(data.limit());
-        if (LocalCopy.read(verified, offset, theirs) || (data.limit() <= BLOCK_BYTES && readMajority(offset, theirs))) {
-            local.replace(offset, data.put(theirs).flip(), local.peersOtherThan(peer));
-        } else if (data.limit() > BLOCK_BYTES) {
-            for (int at = 0; at < data.limit(); at += BLOCK_BYTES) {
-                take(verified, offset + at, block(data, at));
-            }
-        }
-    }
-
-    /// Reads the peer's block, and returns whether most of the connected members with every flushed write have it.
-    private boolean readMajority(long offset, ByteBuffer block) {
-        List<AttachedPeer> others = local.peersOtherThan(peer).stream()
-                .filter(it -> it.repairSource)
-                .toList();
-        if (others.isEmpty() || !LocalCopy.read(peer.gate, offset, block)) {
-            return false;
-        }
-        ByteBuffer copy = ByteBuffer.allocate(block.limit());
-        long agreeing = others.stream()
-                .filter(it -> LocalCopy.read(it.gate, offset, copy) && copy.equals(block))
-                .count();
-        // The votes of the primary and of the peer cancel each other.
-        return 2 * agreeing > others.size();
     }
 
     /// Rewrites a range on a peer that is in sync, except for the primary's own bad blocks. Searching for those here

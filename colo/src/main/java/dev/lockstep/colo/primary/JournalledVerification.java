@@ -3,6 +3,7 @@ package dev.lockstep.colo.primary;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.Side;
@@ -46,7 +47,7 @@ final class JournalledVerification {
             VerifyStep step = images.run(snapshots.survey(request.offset()), repairs);
             Side.Verified verified = step.verified();
             // Only a vote decides between intact copies of a snapshot.
-            boolean mayVote = request.voters() != VerifyRequest.Voters.NONE
+            boolean mayVote = request.voters() != Voters.NONE
                     || request.preferred().isPresent();
             SnapshotVerification.Result result =
                     snapshots.compare(verified.endBytes(), request.repair() && mayVote, request.preferred());

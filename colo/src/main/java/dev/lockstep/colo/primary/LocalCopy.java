@@ -6,11 +6,16 @@ import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
-import dev.lockstep.block.checksum.BlockState;
+import dev.lockstep.block.checksum.BlockCopy;
+import dev.lockstep.block.checksum.BlockCopy.Check;
+import dev.lockstep.block.checksum.BlockCopy.Proof;
+import dev.lockstep.block.checksum.BlockVerdict;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.nio.ByteBuffer;
+import java.util.BitSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Supplier;
@@ -28,6 +33,8 @@ final class LocalCopy {
 
     /// The disk, for writes that replace damaged data with what the snapshots should also have.
     final BlockDevice repairs;
+
+    final CrashComparison comparison = new CrashComparison();
 
     private final Supplier<Optional<ChecksumDevice>> checksums;
     private final Gate unreported;
@@ -91,53 +98,84 @@ final class LocalCopy {
         return null;
     }
 
+    /// Whether the block at an offset is known to be bad. It does not block.
+    boolean isBad(long offset) {
+        return checksums().filter(it -> it.isBad(offset)).isPresent();
+    }
+
+    /// Returns what the local checksum shows about a peer's copy of the block at an offset.
+    Proof weigh(long offset, ByteBuffer copy) throws BlockException {
+        ChecksumDevice device = checksums().orElse(null);
+        return device == null ? Proof.NONE : device.evidence().weigh(offset, copy);
+    }
+
     private void repair(long offset, ByteBuffer target, BlockException error) throws BlockException {
-        int length = target.remaining();
-        boolean isFromEqual =
-                peers.get().stream().anyMatch(peer -> peer.inSync && readReplacement(peer, offset, target));
-        if (!isFromEqual && !readFromSurvivor(offset, target)) {
-            if (!BadBlock.isCauseOf(error)) {
-                gate.read(offset, target);
-            } else if (length > UNIT_BYTES) {
-                readEach(offset, target);
-            } else {
-                throw error;
-            }
-            return;
-        }
-        if (BadBlock.isCauseOf(error)) {
-            keepIntactBlocks(offset, target.slice());
-        }
-        listener.localFailed(new PairListener.Failure(Operation.READ, offset, length, error));
-        try {
-            outOfSync.begin(offset, length);
-            (isFromEqual ? repairs : gate).write(offset, target.duplicate(), WriteFlag.DURABLE);
-        } catch (BlockException _) {
-            // The disk has reported its failure to the state machine, and the read has its data.
+        for (int at = 0; at < target.remaining(); at += PieceCopies.BYTES_MAX) {
+            int length = Math.min(PieceCopies.BYTES_MAX, target.remaining() - at);
+            repairPiece(offset + at, target.slice(target.position() + at, length), error);
         }
         target.position(target.limit());
     }
 
-    /// Puts the blocks that pass the local check over a peer's data, which may have no checksums yet.
-    private void keepIntactBlocks(long offset, ByteBuffer data) throws BlockException {
-        ChecksumDevice device = checksums().orElse(null);
-        ByteBuffer block = ByteBuffer.allocate(UNIT_BYTES);
-        for (int at = 0; device != null && at < data.limit(); at += UNIT_BYTES) {
-            block.limit(Math.min(UNIT_BYTES, data.limit() - at));
-            if (!device.isBad(offset + at)
-                    && tryRead(offset + at, block.duplicate()) == null
-                    && device.judge(offset + at, block) == BlockState.GOOD) {
-                data.put(at, block, 0, block.limit());
-            }
+    /// Fills a buffer with the blocks that the disk can still read, and takes the others from the peers.
+    private void repairPiece(long offset, ByteBuffer data, BlockException error) throws BlockException {
+        BitSet bad = new BitSet();
+        for (int block = 0; block * UNIT_BYTES < data.limit(); block++) {
+            long at = offset + (long) block * UNIT_BYTES;
+            bad.set(block, !BadBlock.isCauseOf(error) || isBad(at) || tryRead(at, RangeCopies.block(data, block)) != null);
+        }
+        for (int from = bad.nextSetBit(0), to; from >= 0; from = bad.nextSetBit(to)) {
+            to = bad.nextClearBit(from);
+            repairRun(offset + (long) from * UNIT_BYTES, RangeCopies.blocks(data, from, to), error);
         }
     }
 
-    /// Reads block by block, because each may be intact on another member.
-    private void readEach(long offset, ByteBuffer target) throws BlockException {
-        for (long at = offset; target.hasRemaining(); at += UNIT_BYTES) {
-            int length = Math.min(UNIT_BYTES, target.remaining());
-            readLocked(at, target.slice(target.position(), length));
-            target.position(target.position() + length);
+    private void repairRun(long offset, ByteBuffer data, BlockException error) throws BlockException {
+        RangeCopies copies = new RangeCopies(this, peers(), offset, data);
+        BlockRewrites rewrites = new BlockRewrites(offset, data);
+        BitSet missing = new BitSet();
+        for (int block = 0; block * UNIT_BYTES < data.limit(); block++) {
+            List<BlockCopy> evidence = copies.evidence(block, Check.BAD);
+            BlockVerdict verdict = BlockVerdict.of(evidence, Voters.INDEPENDENT, copies.anyDuringResync(block));
+            if (verdict.isDecided()) {
+                List<AttachedPeer> holders = copies.holders(verdict);
+                boolean restores = evidence.get(verdict.right()).proof() == Proof.CONFIRMED
+                        || holders.stream().anyMatch(it -> it.inSync);
+                rewrites.add(block, copies.copy(verdict.right()).block(block), restores, holders);
+            } else {
+                missing.set(block);
+            }
+        }
+        for (BlockRewrites.Run run : rewrites.runs()) {
+            rewrite(run, error);
+        }
+        if (!BadBlock.isCauseOf(error) && !missing.isEmpty()) {
+            gate.read(offset, data.duplicate());
+            return;
+        }
+        for (int block = missing.nextSetBit(0); block >= 0; block = missing.nextSetBit(block + 1)) {
+            // The failed read may have ended before this block, or another request may have repaired it.
+            gate.read(offset + (long) block * UNIT_BYTES, RangeCopies.block(data, block));
+        }
+    }
+
+    /// A member that is being reconciled may differ in a write that was never acknowledged. If the data is from there,
+    /// the members that lack it are lost, and compare the range when they join again.
+    private void rewrite(BlockRewrites.Run run, BlockException error) throws BlockException {
+        int length = run.data().limit();
+        if (!run.restores()) {
+            mark(run.offset(), length);
+            BlockException cause = new BlockException(
+                    Kind.GONE, "the primary has repaired a range from " + run.holders().getFirst().member);
+            PairListener.Failure failure = new PairListener.Failure(Operation.READ, run.offset(), length, cause);
+            peersWithout(run).forEach(peer -> peer.lose(failure, listener));
+        }
+        listener.localFailed(new PairListener.Failure(Operation.READ, run.offset(), length, error));
+        try {
+            mark(run.offset(), length);
+            (run.restores() ? repairs : gate).write(run.offset(), run.data().duplicate(), WriteFlag.DURABLE);
+        } catch (BlockException _) {
+            // The disk has reported its failure to the state machine, and the read has its data.
         }
     }
 
@@ -184,67 +222,35 @@ final class LocalCopy {
         outOfSync.begin(offset, length);
     }
 
-    List<AttachedPeer> peersOtherThan(AttachedPeer peer) {
-        return peers.get().stream().filter(it -> !it.equals(peer)).toList();
+    /// Returns the attached peers.
+    List<AttachedPeer> peers() {
+        return peers.get();
     }
 
-    /// Corrects a locked range on the local disk and on some peers. A peer that fails is lost.
-    void replace(long offset, ByteBuffer data, List<AttachedPeer> others) throws BlockException {
-        mark(offset, data.remaining());
-        for (AttachedPeer other : others) {
+    private List<AttachedPeer> peersWithout(BlockRewrites.Run run) {
+        return peers().stream().filter(it -> !run.holders().contains(it)).toList();
+    }
+
+    /// Corrects a locked range on the local disk and on the peers that lack the data. A peer that fails is lost.
+    void replace(BlockRewrites.Run run) throws BlockException {
+        mark(run.offset(), run.data().limit());
+        for (AttachedPeer other : peersWithout(run)) {
             try {
-                other.gate.write(offset, data.duplicate(), WriteFlag.NONE);
+                other.gate.write(run.offset(), run.data().duplicate(), WriteFlag.NONE);
             } catch (BlockException e) {
-                lose(other, offset, data.remaining(), e);
+                lose(other, run.offset(), run.data().limit(), e);
             }
         }
-        repairs.write(offset, data.duplicate(), WriteFlag.NONE);
+        if (run.restores()) {
+            repairs.write(run.offset(), run.data().duplicate(), WriteFlag.NONE);
+        }
+        // The range must count as changed since the newest snapshot, because a backup may have read the wrong data.
+        gate.write(run.offset(), run.data().duplicate(), WriteFlag.NONE);
     }
 
     /// Ends the session of a peer that may differ in a marked range.
     void lose(AttachedPeer peer, long offset, long length, BlockException cause) {
         peer.lose(new PairListener.Failure(Operation.WRITE, offset, length, cause), listener);
-    }
-
-    /// Reads from a member that is being reconciled. It may differ in a write that was never acknowledged, so the
-    /// other members are then lost, and compare the range when they join again.
-    private boolean readFromSurvivor(long offset, ByteBuffer target) throws BlockException {
-        List<AttachedPeer> all = peers.get();
-        for (AttachedPeer source : all) {
-            if (source.repairSource && readReplacement(source, offset, target)) {
-                outOfSync.begin(offset, target.remaining());
-                BlockException cause =
-                        new BlockException(Kind.GONE, "the primary has repaired a range from " + source.member);
-                PairListener.Failure failure =
-                        new PairListener.Failure(Operation.READ, offset, target.remaining(), cause);
-                all.stream().filter(peer -> !peer.equals(source)).forEach(peer -> peer.lose(failure, listener));
-                return true;
-            }
-        }
-        return false;
-    }
-
-    /// Reads a peer's copy of a range without moving the buffer's position. Returns false if that fails, or if a local
-    /// checksum refutes a block that the peer has not checked, and may have lost.
-    boolean readReplacement(AttachedPeer peer, long offset, ByteBuffer target) {
-        ChecksumDevice device = checksums().orElse(null);
-        ByteBuffer data = target.slice();
-        try {
-            peer.gate.read(offset, data.duplicate());
-            for (int at = 0; device != null && at < data.limit(); at += UNIT_BYTES) {
-                if (device.refutes(offset + at, data.position(at))) {
-                    try (BlockDevice scrub = peer.exports.open(ScrubDevice.EXPORT_SUFFIX)) {
-                        if (ScrubDevice.nextUnchecked(scrub, offset + at) == offset + at) {
-                            return false;
-                        }
-                    }
-                }
-            }
-            return true;
-        } catch (BlockException _) {
-            // The peer reports its own failure, or runs a release without checksums.
-            return false;
-        }
     }
 
     /// Reads from a peer without moving the buffer's position, and returns whether that has succeeded.

@@ -106,8 +106,26 @@ public final class PairDevice implements BlockDevice, Abortable {
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         noteGuestRequest();
-        try (var _ = unacknowledged.shared(offset, target.remaining())) {
-            localCopy.read(offset, target);
+        awaitingPeers(() -> {
+            try (var _ = unacknowledged.shared(offset, target.remaining())) {
+                localCopy.read(offset, target);
+            }
+        });
+    }
+
+    /// Repeats a read of a bad block for as long as writes wait for a peer, which may have the block.
+    private void awaitingPeers(IoGuard.Io read) throws BlockException {
+        for (long failedNanos = 0; ; ) {
+            Policy tried = ackPolicy.policy();
+            try {
+                read.run();
+                return;
+            } catch (BlockException e) {
+                failedNanos = failedNanos == 0 ? System.nanoTime() : failedNanos;
+                if (!BadBlock.isCauseOf(e) || !ackPolicy.awaitPeers(tried, failedNanos)) {
+                    throw e;
+                }
+            }
         }
     }
 
@@ -138,7 +156,7 @@ public final class PairDevice implements BlockDevice, Abortable {
         ReplicatedRequest request = writeRequest(offset, source.duplicate(), flags);
 
         try (var _ = unacknowledged.exclusive(offset, length)) {
-            localCopy.checkEdges(offset, length);
+            awaitingPeers(() -> localCopy.checkEdges(offset, length));
             try (var _ = inFlight.exclusive(offset, length)) {
                 outOfSync.begin(offset, length);
                 track(
@@ -202,7 +220,7 @@ public final class PairDevice implements BlockDevice, Abortable {
                 peer -> peer.startZero(offset, length, WriteFlag.without(flags, WriteFlag.FAST)));
         ReplicatedRequest.OnLocal onLocal = () -> local.zero(offset, length, flags);
         try (var _ = unacknowledged.exclusive(offset, length)) {
-            localCopy.checkEdges(offset, length);
+            awaitingPeers(() -> localCopy.checkEdges(offset, length));
             try (var _ = inFlight.exclusive(offset, length)) {
                 outOfSync.begin(offset, length);
                 if (flags.contains(WriteFlag.FAST)) {

@@ -183,6 +183,7 @@ final class PeerSessions {
     /// @param urgent whether the peer has no complete copy, or the volume serves only after the resync
     void startResync(Nonce session, Optional<BitSet> peerRegions, boolean urgent) {
         locked(() -> peer(session).ifPresent(peer -> {
+            peer.wasOutdated = !peer.repairSource;
             ResyncTask resync = new ResyncTask(pair, peer, peerRegions);
             if (settings.rebuildLimit() != null) {
                 resync.joinLimit(settings.rebuildLimit());

@@ -6,13 +6,19 @@ import static dev.lockstep.colo.primary.BlockChecksums.CHECKSUM_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Pending;
-import dev.lockstep.block.checksum.ChecksumDevice;
+import dev.lockstep.block.checksum.BlockCopy;
+import dev.lockstep.block.checksum.BlockCopy.Check;
+import dev.lockstep.block.checksum.BlockCopy.Proof;
+import dev.lockstep.block.checksum.BlockVerdict;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.BitSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.stream.IntStream;
+import org.jspecify.annotations.Nullable;
 
 /// The digests of one piece of the disk on the primary, which is copy 0, and on its peers. Not thread-safe.
 ///
@@ -54,26 +60,48 @@ final class PieceCopies {
         } finally {
             ResyncIo.awaitAll(pending);
         }
-        dropRefutedCopies();
         return IntStream.range(0, blocks())
                 .mapToObj(this::block)
                 .allMatch(copies -> copies.stream().allMatch(copies.getFirst()::hasSameData));
     }
 
-    /// Counts an unchecked copy as unreadable if it contradicts the checksum of a block that is bad on the primary.
-    private void dropRefutedCopies() {
-        ChecksumDevice checksums = local.checksums().orElse(null);
-        for (int block = 0; checksums != null && block < blocks(); block++) {
-            for (int copy = 1; copy < digests.size() && checksums.isBad(offset(block)); copy++) {
-                BlockDigest digest = block(block).get(copy);
-                if (digest.isReadable()
-                        && !digest.isChecked()
-                        && !local.readReplacement(
-                                peers.get(copy - 1), offset(block), ByteBuffer.allocate(length(block, block + 1)))) {
-                    digests.get(copy).putLong(block * BlockDigest.BYTES, BlockDigest.UNREADABLE.bits());
-                }
-            }
+    /// Returns the verdict on each block of the piece.
+    List<BlockVerdict> verdicts(Voters voters, int preferred) throws BlockException {
+        List<BitSet> undecided = new ArrayList<>();
+        for (int copy = 0; copy < digests.size(); copy++) {
+            BlockDevice scrub = scrub(copy);
+            undecided.add(scrub == null ? new BitSet() : ScrubDevice.undecided(scrub, offset, length));
         }
+        List<BlockVerdict> verdicts = new ArrayList<>();
+        for (int block = 0; block < blocks(); block++) {
+            List<BlockCopy> copies = new ArrayList<>();
+            for (int copy = 0; copy < digests.size(); copy++) {
+                copies.add(evidence(copy, block, undecided.get(copy).get(block)));
+            }
+            verdicts.add(BlockVerdict.of(copies, voters, preferred));
+        }
+        return verdicts;
+    }
+
+    private @Nullable BlockDevice scrub(int copy) {
+        return copy == 0 ? localScrub : peers.get(copy - 1).scrub();
+    }
+
+    private BlockCopy evidence(int copy, int block, boolean isUndecided) throws BlockException {
+        BlockDigest digest = block(block).get(copy);
+        if (!digest.isReadable()) {
+            return BlockCopy.BAD;
+        }
+        Proof proof = Proof.NONE;
+        if (copy > 0 && local.isBad(offset(block))) {
+            ByteBuffer data = ByteBuffer.allocate(length(block, block + 1));
+            if (!LocalCopy.read(peers.get(copy - 1).gate, offset(block), data)) {
+                return BlockCopy.BAD;
+            }
+            proof = local.weigh(offset(block), data);
+        }
+        Check check = !digest.isChecked() ? Check.UNCHECKED : isUndecided ? Check.DISPUTED : Check.CHECKED;
+        return new BlockCopy(digest.content(), check, proof, true);
     }
 
     /// Reads the blocks that no drive has like a client, which repairs those that a page cache still holds.
@@ -81,8 +109,9 @@ final class PieceCopies {
     /// @return whether one has been repaired
     boolean restoreFromCaches() throws BlockException {
         boolean restored = false;
+        List<BlockVerdict> verdicts = verdicts(Voters.NONE, BlockVerdict.NONE);
         for (int block = 0; block < blocks(); block++) {
-            if (block(block).stream().noneMatch(BlockDigest::isReadable)) {
+            if (verdicts.get(block).isLost()) {
                 restored |= local.tryRead(offset(block), ByteBuffer.allocate(length(block, block + 1))) == null;
             }
         }
@@ -126,7 +155,7 @@ final class PieceCopies {
     /// Counts the repair of a copy's blocks from `from` to before `to` on its node, which has counted the unreadable
     /// ones itself.
     void countRepair(int copy, int from, int to) throws BlockException {
-        BlockDevice scrub = copy == 0 ? localScrub : peers.get(copy - 1).scrub();
+        BlockDevice scrub = scrub(copy);
         for (int block = from; block < to; block++) {
             if (scrub != null && block(block).get(copy).isReadable()) {
                 ScrubDevice.countOutvoted(scrub, offset(block), length(block, block + 1));

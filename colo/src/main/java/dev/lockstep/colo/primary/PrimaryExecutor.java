@@ -73,9 +73,6 @@ public final class PrimaryExecutor implements AutoCloseable {
 
     private volatile Mode mode = Mode.CHECKPOINT;
 
-    /// See [ReplicaState#awaitsComparison]. Used only by the actor's thread.
-    private boolean awaitsComparison;
-
     /// Creates the executor of a primary that has no session yet.
     ///
     /// @param guest the gate above the pair device, which only the state machine shuts
@@ -194,7 +191,6 @@ public final class PrimaryExecutor implements AutoCloseable {
     public void installed(ReplicaState node) {
         pair.permit(node.acknowledgement());
         mode = node.mode();
-        awaitsComparison = node.awaitsComparison();
         pair.fullDisks.minimum = node.membership().map(Membership::minimum).orElse(0);
         pair.diskFailed = node.diskState() == DiskState.FAILED;
         verifier.setMembership(node.membership());
@@ -203,6 +199,13 @@ public final class PrimaryExecutor implements AutoCloseable {
             pair.setInSync(peer, node.isInSync(peer.session));
             peer.repairSource = node.mayRepairFrom(peer.session);
         }
+        pair.localCopy.comparison.update(
+                node.awaitsComparison(),
+                node.membership().filter(this::lacksMember).isPresent());
+    }
+
+    private boolean lacksMember(Membership record) {
+        return pair.peers().stream().filter(it -> (it.repairSource || it.wasOutdated) && record.inSync().contains(it.member)).count() + 1 < record.inSync().size();
     }
 
     /// Carries out an action, and returns false if it is not a primary's.
@@ -225,7 +228,7 @@ public final class PrimaryExecutor implements AutoCloseable {
             case Action.FailRemote(Optional<Nonce> session, String reason) -> sessions.end(session, reason);
             case Action.InvalidatePeer() -> tracking().invalidate();
             case Action.StartCopy(Nonce session, Optional<BitSet> peerRegions, boolean incomplete) ->
-                sessions.startResync(session, peerRegions, incomplete || awaitsComparison);
+                sessions.startResync(session, peerRegions, incomplete || pair.localCopy.comparison.isRunning());
             default -> {
                 return false;
             }
@@ -287,6 +290,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         verifier.stop();
         pair.abort(new BlockException(Kind.GONE, reason));
         sessions.close(reason);
+        pair.localCopy.comparison.update(false, false);
     }
 
     private interface Work {

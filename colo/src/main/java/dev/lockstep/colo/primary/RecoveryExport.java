@@ -6,7 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
-import dev.lockstep.block.checksum.BlockState;
+import dev.lockstep.block.checksum.BlockEvidence;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
@@ -15,7 +15,7 @@ import java.util.Set;
 /// A secondary's export for the resync of blocks that fail their check on the primary.
 ///
 /// A read succeeds only if every block matches its checksum. A write marks its blocks as lost, and each block of its
-/// data begins with the [ChecksumDevice#proof]. Ranges begin at a block, and the primary keeps other writes away.
+/// data begins with the [BlockEvidence#proof]. Ranges begin at a block, and the primary keeps other writes away.
 ///
 /// @hidden
 public final class RecoveryExport implements BlockDevice {
@@ -53,7 +53,7 @@ public final class RecoveryExport implements BlockDevice {
         ByteBuffer data = target.slice();
         session.read(offset, target);
         for (int at = 0; at < data.limit(); at += BLOCK_BYTES) {
-            if (checksums().judge(offset + at, data.position(at)) != BlockState.GOOD) {
+            if (!checksums().evidence().matches(offset + at, data.position(at))) {
                 throw BadBlock.at(this, offset + at);
             }
         }

@@ -1,5 +1,7 @@
 package dev.lockstep.colo.primary;
 
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
@@ -16,6 +18,7 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.primary.PairListener.Failure;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.BitSet;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -45,27 +48,38 @@ final class ResyncIo {
     /// @param compares whether to send only the blocks whose checksums differ, if the peer offers checksums
     /// @return how many bytes it has sent, at most
     long copy(long offset, ByteBuffer buffer, boolean compares) throws BlockException {
-        ByteBuffer bytes = buffer.slice();
         Gate checksums = compares ? replica.checksums() : null;
+        if (localCopy.checksums().isEmpty() || (offset | buffer.remaining()) % BLOCK_BYTES == 0) {
+            long sent = copyBlocks(offset, buffer.slice(), checksums);
+            buffer.position(buffer.limit());
+            return sent;
+        }
+        // A verdict needs whole blocks.
+        long from = offset / BLOCK_BYTES * BLOCK_BYTES;
+        long end = Math.min(local.size(), Math.ceilDiv(offset + buffer.remaining(), BLOCK_BYTES) * BLOCK_BYTES);
+        ByteBuffer blocks = ByteBuffer.allocate((int) (end - from));
+        long sent = copyBlocks(from, blocks, checksums);
+        buffer.put(blocks.slice((int) (offset - from), buffer.remaining()));
+        return sent;
+    }
+
+    private long copyBlocks(long offset, ByteBuffer bytes, @Nullable Gate checksums) throws BlockException {
         BlockRecovery recovery = new BlockRecovery(localCopy, replica);
         int length = bytes.remaining();
-        long sent = length;
-        boolean mayPreferPeer = recovery.mayPreferPeer(offset, length);
-        try (var _ = mayPreferPeer ? ranges.exclusive(offset, length) : ranges.shared(offset, length)) {
+        boolean needsVerdict = recovery.needsVerdict(offset, length);
+        try (var _ = needsVerdict ? ranges.exclusive(offset, length) : ranges.shared(offset, length)) {
             List<Side.Range> differing = new ArrayList<>();
-            if (BadBlock.tryRead((at, data) -> differing.addAll(compare(checksums, at, data)), offset, bytes)) {
-                onPeer(offset, length, _ -> recovery.omitUndecided(offset, length, differing));
-                if (mayPreferPeer) {
-                    recovery.preferVerified(offset, bytes, differing);
-                }
-                onPeer(offset, length, peer -> send(peer, offset, bytes, differing));
-                sent = differing.stream().mapToLong(Side.Range::length).sum();
-            } else {
-                onPeer(offset, length, _ -> recovery.copyAroundBadBlocks(offset, bytes));
+            if (!BadBlock.tryRead((at, data) -> differing.addAll(compare(checksums, at, data)), offset, bytes)) {
+                onPeer(offset, length, _ -> recovery.readAroundBadBlocks(offset, bytes, differing));
             }
+            onPeer(offset, length, _ -> recovery.omitUndecided(offset, length, differing));
+            BitSet disputed = needsVerdict ? recovery.correctPrimary(offset, bytes, differing) : new BitSet();
+            onPeer(offset, length, peer -> {
+                send(peer, offset, bytes, differing);
+                recovery.markDisputed(offset, disputed);
+            });
+            return differing.stream().mapToLong(Side.Range::length).sum();
         }
-        buffer.position(buffer.limit());
-        return sent;
     }
 
     /// Copies the first known bad block in some clusters. A resync to a peer that cannot mark it as lost then fails at
@@ -75,7 +89,7 @@ final class ResyncIo {
             long cluster = clusters.nextSet(bad.offset() / OutOfSyncTracker.CLUSTER_BYTES);
             long offset = Math.max(bad.offset(), cluster * OutOfSyncTracker.CLUSTER_BYTES);
             if (offset < bad.end()) {
-                copy(offset, ByteBuffer.allocate((int) Math.min(BlockChecksums.BLOCK_BYTES, bad.end() - offset)), true);
+                copy(offset, ByteBuffer.allocate((int) Math.min(BLOCK_BYTES, bad.end() - offset)), true);
                 return;
             }
         }
@@ -149,14 +163,16 @@ final class ResyncIo {
 
     /// Zeroes a range on the peer if the local disk holds nothing but zeroes there.
     ///
-    /// @return false if it holds data or an undecided block; nothing was done
+    /// @return false if it holds data, or if the hole may be damage; nothing was done
     boolean copyZeroes(long offset, long length) throws BlockException {
         if (!readsAsZeroes(local, offset, length)) {
             return false;
         }
         try (var _ = ranges.shared(offset, length)) {
+            BlockRecovery recovery = new BlockRecovery(localCopy, replica);
             if (!readsAsZeroes(local, offset, length)
-                    || new BlockRecovery(localCopy, replica).hasUndecided(offset, length)) {
+                    || recovery.hasUndecided(offset, length)
+                    || recovery.needsVerdict(offset, length)) {
                 return false;
             }
             onPeer(offset, length, peer -> {

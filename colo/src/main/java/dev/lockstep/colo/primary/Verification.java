@@ -1,15 +1,16 @@
 package dev.lockstep.colo.primary;
 
 import static dev.lockstep.colo.primary.BlockChecksums.BLOCK_BYTES;
-import static dev.lockstep.colo.primary.BlockVerdict.NONE;
+import static dev.lockstep.block.checksum.BlockVerdict.NONE;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.BlockVerdict;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Side;
-import dev.lockstep.colo.primary.VerifyRequest.Voters;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -148,9 +149,7 @@ final class Verification {
             }
             Voters voters =
                     request.voters() == Voters.ALL && membersRepairBadBlocks() ? Voters.INDEPENDENT : request.voters();
-            List<BlockVerdict> verdicts = IntStream.range(0, piece.blocks())
-                    .mapToObj(block -> BlockVerdict.of(piece.block(block), voters, preferred))
-                    .toList();
+            List<BlockVerdict> verdicts = piece.verdicts(voters, preferred);
             long unrepaired = 0;
             for (int from = 0, to = 1; from < verdicts.size(); to++) {
                 if (to == verdicts.size() || !verdicts.get(to).equals(verdicts.get(from))) {

@@ -1,12 +1,12 @@
 package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.Membership;
-import dev.lockstep.colo.primary.VerifyRequest.Voters;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.primary;
 
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import java.util.Optional;
 
 /// The arguments of one step of a verification, which lasts about a second at most.
@@ -9,21 +10,6 @@ import java.util.Optional;
 /// @param dataBytesMax the step ends when it has read this much of each copy
 /// @hidden
 public record VerifyRequest(long offset, boolean repair, Voters voters, Optional<String> preferred, long dataBytesMax) {
-    /// The copies that vote on a block which the stored checksums do not decide.
-    public enum Voters {
-        ALL,
-
-        /// Like [#ALL], but the majority must remain one without the copies that may have been made from an unchecked
-        /// copy. It replaces [#ALL] if every member stores checksums.
-        INDEPENDENT,
-
-        /// The copies without a stored checksum. A new member's copy has one, and only repeats the primary's.
-        UNCHECKED,
-
-        /// No copy votes, so the step needs no second member in sync.
-        NONE
-    }
-
     /// Returns the step in which only the stored checksums and the preferred member decide.
     public VerifyRequest withoutVote() {
         return new VerifyRequest(offset, repair, Voters.NONE, preferred, dataBytesMax);

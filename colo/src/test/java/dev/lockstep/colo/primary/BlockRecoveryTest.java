@@ -10,6 +10,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.block.checksum.ChecksumCache;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.graph.Gate;
@@ -149,7 +150,7 @@ class BlockRecoveryTest {
         assertLost(primary);
         PieceCopies scrubbed = new PieceCopies(primary.localCopy, List.of(peer));
         assertFalse(scrubbed.read(LAST, BLOCK_BYTES));
-        assertEquals(List.of(BlockDigest.UNREADABLE, BlockDigest.UNREADABLE), scrubbed.block(0));
+        assertTrue(scrubbed.verdicts(Voters.ALL, 1).getFirst().isLost());
         unchecked.damage(1);
         assertEquals(1, read(primary::read, LAST));
     }
@@ -172,7 +173,7 @@ class BlockRecoveryTest {
         AttachedPeer peer = second.join(primary, true);
         peer.setScrub(new Gate(peer.exports.open(ScrubDevice.EXPORT_SUFFIX)));
         List<AttachedPeer> peers = List.of(peer);
-        VerifyRequest request = new VerifyRequest(0, true, VerifyRequest.Voters.UNCHECKED, Optional.empty(), SIZE);
+        VerifyRequest request = new VerifyRequest(0, true, Voters.UNCHECKED, Optional.empty(), SIZE);
         MissingChecksums missing = MissingChecksums.query(primary, peers, 0, memberCount);
         VerifyStep step =
                 new Verification(primary, primary.localCopy.gate, peers, Optional.of("a"), request, missing).run();

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.Action;
@@ -287,7 +288,7 @@ final class ReplicaCommands implements MemberNode {
                     .toList();
             Optional<String> right = copies.keySet().stream()
                     .filter(it -> 2 * dissent.apply(it).size() < copies.size())
-                    .filter(it -> request.voters() != VerifyRequest.Voters.NONE
+                    .filter(it -> request.voters() != Voters.NONE
                             || dissent.apply(it).isEmpty())
                     .findFirst()
                     .or(() -> preferred);

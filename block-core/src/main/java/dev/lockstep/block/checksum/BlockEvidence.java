@@ -1,0 +1,123 @@
+package dev.lockstep.block.checksum;
+
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.checksum.BlockCopy.Check;
+import dev.lockstep.block.checksum.BlockCopy.Proof;
+import dev.lockstep.block.checksum.BlockLedger.Entry;
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.OptionalInt;
+
+/// What one replica's checksums contribute to a [BlockVerdict]. Thread-safe.
+///
+/// A block begins at its buffer's position, and the caller keeps writes to it away.
+///
+/// @hidden
+public final class BlockEvidence {
+    private final BlockDevice image;
+    private final ChecksumFile checksums;
+    private final BlockLedger ledger;
+    private final CheckedBlocks blocks;
+
+    BlockEvidence(BlockDevice image, ChecksumStore store, CheckedBlocks blocks) {
+        this.image = image;
+        this.checksums = store.checksums;
+        this.ledger = store.ledger;
+        this.blocks = blocks;
+    }
+
+    /// Whether the block at an offset has a stored checksum that some data matches.
+    public boolean matches(long offset, ByteBuffer block) throws BlockException {
+        long number = offset / BLOCK_BYTES;
+        int stored = checksums.read(number, 1)[0];
+        // A missing checksum looks like that of a hole.
+        return ChecksumFile.matches(stored, block, block.position())
+                && !(stored == 0 && ledger.has(Entry.UNCHECKED, number));
+    }
+
+    /// Returns what the checksum shows about data that a read of the block at an offset has returned.
+    public Check check(long offset, ByteBuffer block) throws BlockException {
+        long number = offset / BLOCK_BYTES;
+        if (ledger.has(Entry.UNSETTLED, number)) {
+            return matches(offset, block) ? Check.MATCHING : Check.UNSETTLED;
+        }
+        if (ledger.has(Entry.UNCHECKED, number)) {
+            return Check.UNCHECKED;
+        }
+        return ledger.has(Entry.UNDECIDED, number) ? Check.DISPUTED : Check.CHECKED;
+    }
+
+    /// Whether a range has a block whose reads accept a mismatch. It does not block.
+    public boolean hasUnverified(long offset, long length) {
+        long first = offset / BLOCK_BYTES;
+        long next = Math.min(
+                ledger.next(Entry.UNSETTLED, first).first(),
+                ledger.next(Entry.UNCHECKED, first).first());
+        return next < Math.ceilDiv(offset + length, BLOCK_BYTES);
+    }
+
+    /// Fails with `IO` if a range has a mismatch that only a crash excuses. Writes may run concurrently.
+    public void requireMatch(long offset, long length) throws BlockException {
+        long end = Math.min(image.size(), Math.ceilDiv(offset + length, BLOCK_BYTES) * BLOCK_BYTES);
+        ByteBuffer data = CopyBuffers.take();
+        try {
+            for (long at = offset / BLOCK_BYTES * BLOCK_BYTES; at < end; at += data.limit()) {
+                requireMatch(at, data.limit((int) Math.min(data.capacity(), end - at)));
+            }
+        } finally {
+            CopyBuffers.giveBack(data);
+        }
+    }
+
+    private void requireMatch(long offset, ByteBuffer data) throws BlockException {
+        try (var _ = blocks.ranges.shared(offset, data.limit())) {
+            List<BlockState> states = blocks.inspect(image, offset, data).states();
+            for (int index = 0; index < states.size(); index++) {
+                long number = offset / BLOCK_BYTES + index;
+                if (states.get(index) == BlockState.UNVERIFIED && !ledger.has(Entry.UNCHECKED, number)) {
+                    throw BlockException.at(
+                            BlockException.Kind.IO,
+                            image,
+                            "read",
+                            number * BLOCK_BYTES,
+                            BLOCK_BYTES,
+                            "the block does not match its checksum after a crash; wait until this replica is in sync");
+                }
+            }
+        }
+    }
+
+    /// Returns the checksum that identifies the right data of the bad block at an offset even in an outdated copy; 0 if
+    /// there is none. Data in what should be a hole has none, because its checksum may have been erased instead.
+    public int proof(long offset) throws BlockException {
+        long number = offset / BLOCK_BYTES;
+        // A clone's block can also be bad in its origin, about which this image's checksum shows nothing.
+        OptionalInt expected = ledger.nextFault(number) == number ? blocks.expected(number) : OptionalInt.empty();
+        return expected.isPresent() && ledger.has(Entry.UNREADABLE, number)
+                ? ChecksumFile.asWritten(expected.getAsInt())
+                : expected.orElse(0);
+    }
+
+    /// Returns what the checksum of the block at an offset shows about another replica's copy, if the block is bad.
+    public Proof weigh(long offset, ByteBuffer copy) throws BlockException {
+        long number = offset / BLOCK_BYTES;
+        if (ledger.nextFault(number) != number || blocks.expected(number).isEmpty()) {
+            return Proof.NONE;
+        }
+        int proof = proof(offset);
+        int checksum = ChecksumFile.checksum(copy, copy.position());
+        if (proof != 0 && ChecksumFile.matches(proof, checksum)) {
+            return Proof.CONFIRMED;
+        }
+        boolean isInImage = blocks.found(number).equals(OptionalInt.of(checksum));
+        if (proof == 0) {
+            return isInImage ? Proof.CONFIRMED : Proof.NONE;
+        }
+        // The checksum is more likely to be wrong than two equal copies, unless they are zeroes.
+        return isInImage && checksum != 0 && !ledger.has(Entry.LOST, number) ? Proof.NONE : Proof.REFUTED;
+    }
+}
