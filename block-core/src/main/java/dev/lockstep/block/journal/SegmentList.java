@@ -53,6 +53,9 @@ final class SegmentList {
     private final SegmentDirectory directory;
     private long sequence;
 
+/// The number of the last list that both files have held.
+private volatile long durable;
+
     /// The file that is overwritten first, because the other one is known to be valid.
     private int first;
 
@@ -71,14 +74,16 @@ final class SegmentList {
     /// Opens the listed segments, and recovers those that are not sealed. Returns null if there is no valid list.
     ///
     /// @param hasSegments whether the directory has files of segments
+    /// @param known a number that the list is known to have reached
     @Nullable
-    List<Link> load(boolean hasSegments) throws IOException {
+    List<Link> load(boolean hasSegments, long known) throws IOException {
         JournalEntry one = read(FILES.get(0));
         JournalEntry other = read(FILES.get(1));
         isRedundant = one != null && one.equals(other);
         first = one == null || (other != null && other.number() > one.number()) ? 0 : 1;
         JournalEntry newest = first == 0 ? other : one;
-        sequence = directory.storedSequence();
+        durable = known;
+sequence = Math.max(known, directory.storedSequence());
         if (newest == null) {
             if (sequence > 0 || hasSegments) {
                 sequence += LOSS_STEP;
@@ -117,7 +122,12 @@ final class SegmentList {
         return chain.links().stream().filter(Link::isDamaged).map(Link::number).collect(Collectors.toSet());
     }
 
-    boolean isRedundant() {
+    /// Any thread may call this.
+long durableNumber() {
+return durable;
+}
+
+boolean isRedundant() {
         return isRedundant;
     }
 
@@ -190,6 +200,7 @@ final class SegmentList {
             first = 1 - first;
         }
         isRedundant = true;
+durable = sequence;
         damaged = found;
         try {
             directory.storeSequence(sequence, false);

@@ -56,7 +56,7 @@ public final class SnapshotDevice extends FilterDevice {
     }
 
     SnapshotDevice(
-            SegmentDirectory directory,
+            SegmentDirectory directory, long listNumber,
             BlockDevice image,
             SpaceGuard space,
             Runnable onDamage,
@@ -68,7 +68,7 @@ public final class SnapshotDevice extends FilterDevice {
         journal = new SnapshotJournal(image.description(), directory, segmentBytes, onDamage);
         saver = new BeforeImageSaver(image, journal, space, this::checkShared);
         compactor = new Compactor(image.description(), journal, merges);
-        journal.exclusively(journal::load);
+        journal.exclusively(() -> journal.load(listNumber));
         compactor.request();
     }
 
@@ -76,17 +76,23 @@ public final class SnapshotDevice extends FilterDevice {
     /// [#list].
     ///
     /// @param directory is created for the first snapshot
+    /// @param listNumber an earlier result of [#listNumber], or 0. The snapshots of an older list count as damaged
     /// @param image normally a gate. Every write to it must pass through this filter
     /// @param onDamage called when [#list] may show new damage. It must not block
-    public static SnapshotDevice open(Path directory, BlockDevice image, SpaceGuard space, Runnable onDamage)
+    public static SnapshotDevice open(Path directory, long listNumber, BlockDevice image, SpaceGuard space, Runnable onDamage)
             throws BlockException {
         return new SnapshotDevice(
-                new LocalDirectory(directory),
+                new LocalDirectory(directory), listNumber,
                 image,
                 space,
                 onDamage,
                 SnapshotJournal.SEGMENT_BYTES,
                 task -> Thread.ofVirtual().name("snapshot-merge").start(task));
+    }
+
+    /// Returns a number that grows with each durable change of the list of segments. It does not block.
+    public long listNumber() {
+        return journal.list.durableNumber();
     }
 
     @Override

@@ -43,7 +43,7 @@ final class SnapshotJournal {
     private final String description;
     private final long segmentBytes;
     private final Runnable onDamage;
-    private final SegmentList list;
+    final SegmentList list;
     private final AtomicReference<Chain> chain = new AtomicReference<>(Chain.EMPTY);
     private final Semaphore changing = new Semaphore(1, true);
 
@@ -77,12 +77,12 @@ final class SnapshotJournal {
     }
 
     /// Opens the stored chain, and notes the other segment files as [#leftovers].
-    void load() throws IOException {
+    void load(long listNumber) throws IOException {
         List<String> names = directory.namesIfPresent();
         List<Span> files = names.stream()
                 .flatMap(name -> Stream.ofNullable(Span.parse(name)))
                 .toList();
-        List<Link> links = list.load(!files.isEmpty());
+        List<Link> links = list.load(!files.isEmpty(), listNumber);
         if (links == null && files.size() > 1) {
             LOG.warn(
                     "{}: the snapshots on this replica cannot be read, because their list is missing or damaged",

@@ -100,7 +100,7 @@ class SnapshotDeviceTest {
         List<Runnable> merges = new ArrayList<>();
         history.device.close();
         history.device = new SnapshotDevice(
-                new LocalDirectory(directory), image, _ -> {}, () -> {}, SnapshotHistory.SEGMENT_BYTES, merges::add);
+                new LocalDirectory(directory), 0, image, _ -> {}, () -> {}, SnapshotHistory.SEGMENT_BYTES, merges::add);
         for (String id : List.of("old", "middle", "new")) {
             history.write(0, 8 * CLUSTER);
             history.take(id);

@@ -41,7 +41,7 @@ final class SnapshotHistory {
 
     /// Opens a device that merges on the caller's thread.
     static SnapshotDevice open(SegmentDirectory directory, BlockDevice image, SpaceGuard space) throws BlockException {
-        return new SnapshotDevice(directory, image, space, () -> {}, SEGMENT_BYTES, Runnable::run);
+        return new SnapshotDevice(directory, 0, image, space, () -> {}, SEGMENT_BYTES, Runnable::run);
     }
 
     void restart() throws BlockException {

@@ -103,7 +103,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         upkeep = new ChecksumUpkeep(options, this, monitor);
         checksums = resources.add(new NodeChecksums(
                 options, nodes, stateFile, () -> path().outOfSync().markedRanges(), upkeep::connect));
-        journal = resources.add(new NodeJournal(options, hosting != null, options.imageLayer.over(checksums.disk())));
+        journal = resources.add(new NodeJournal(options, stateFile, hosting != null, options.imageLayer.over(checksums.disk())));
         rebuildLimit = hosting == null ? null : hosting.rebuilds();
         backfillRate = hosting == null ? new BackfillRate() : hosting.backfill();
         monitor.register(journal.commands(rebuildLimit));
@@ -149,9 +149,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
                             + " secondary, or pass --force to overwrite the peer with what remains")
                     .formatted(stateFile.damage().orElseThrow()));
         }
-        boolean hasBuffers = options.listen != null;
-        Optional<DurableRecord> record =
-                stateFile.record().map(it -> hasBuffers ? path.secondary().verified(it) : it);
+        Optional<DurableRecord> record = stateFile.record();
+        if (record.isPresent() && options.listen != null) {
+            record = Optional.of(path.secondary().verified(record.get()));
+        }
         StoredState stored = new StoredState(
                 record,
                 stateFile.diskIdentity(),

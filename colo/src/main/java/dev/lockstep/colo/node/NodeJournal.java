@@ -21,6 +21,7 @@ import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.control.command.Command;
+import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -63,13 +64,16 @@ final class NodeJournal implements AutoCloseable {
     private volatile boolean awaitsVerdict;
 
     /// Opens the journal in the directory `STATE.snapshots`.
-    NodeJournal(NodeOptions options, boolean hosted, BlockDevice image) throws BlockException {
+    NodeJournal(NodeOptions options, StateFile stateFile, boolean hosted, BlockDevice image) throws BlockException {
         this.image = image;
 
         Path directory = options.state.resolveSibling(options.state.getFileName() + ".snapshots");
         device = hosted || Files.exists(directory)
-                ? SnapshotDevice.open(directory, image, options.snapshotSpace, this::report)
+                ? SnapshotDevice.open(directory, stateFile.snapshotList(), image, options.snapshotSpace, this::report)
                 : null;
+        if (device != null) {
+            stateFile.maintainSnapshotList(device::listNumber);
+        }
     }
 
     /// Returns the image as the data path uses it.

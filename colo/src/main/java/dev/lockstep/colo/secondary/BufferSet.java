@@ -15,7 +15,9 @@ import dev.lockstep.block.overlay.MapHeader;
 import dev.lockstep.block.overlay.SplitFile;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
+import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// The files of one checkpoint's durable buffers. Not thread-safe.
@@ -103,6 +105,18 @@ final class BufferSet {
         active = store;
         user = Layers.over(disk, images, store, budget);
         return user;
+    }
+
+    /// Reads the header of the log, which emptying the set needs too.
+    void checkReadable() throws BlockException {
+        Optional<LogHeader> _ = LogHeader.read(log);
+    }
+
+    /// Deletes the files that describe the contents. The set cannot be used afterwards.
+    void delete() throws BlockException {
+        for (String suffix : List.of(".hidden.blocks", ".hidden.map", ".active.map")) {
+            files.delete(prefix + suffix);
+        }
     }
 
     /// Returns empty buffers that belong to no checkpoint yet.

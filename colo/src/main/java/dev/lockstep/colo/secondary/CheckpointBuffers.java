@@ -155,6 +155,13 @@ public final class CheckpointBuffers {
         return found != null;
     }
 
+    /// Deletes the damaged buffers that an earlier process has left.
+    void discardDamaged(DurableRecord record) throws BlockException {
+        if (source instanceof DurableBuffers kept) {
+            kept.discardDamaged(record, disk);
+        }
+    }
+
     /// Whether an earlier process has left buffers for a record.
     boolean has(DurableRecord record) {
         return source instanceof DurableBuffers kept && kept.has(record);

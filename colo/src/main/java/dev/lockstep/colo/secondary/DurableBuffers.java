@@ -8,9 +8,12 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.ByteBudget;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.Standing;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
@@ -72,6 +75,32 @@ final class DurableBuffers implements BufferSource {
             if (!opened) {
                 files.close();
             }
+        }
+    }
+
+    /// Deletes the sets that cannot be opened, so that they count as missing. Call it before any set is used.
+    ///
+    /// The buffers of an unfinished failover stay, because they hold the only copy of the guest's data.
+    void discardDamaged(DurableRecord record, Gate disk) throws BlockException {
+        if (record.standing() == Standing.FAILING_OVER) {
+            return;
+        }
+        Optional<BufferSet> current = setOf(record).filter(it -> record.role() == Role.SECONDARY && it.fits(disk));
+        for (int index = 0; index < sets.size(); index++) {
+            BufferSet set = sets.get(index);
+            try {
+                set.checkReadable();
+                if (current.equals(Optional.of(set))) {
+                    Layers _ = set.adopt(disk, ByteBudget.unlimited());
+                }
+            } catch (BlockException e) {
+                if (!Set.of(Kind.CORRUPT, Kind.INVALID, Kind.IO).contains(e.kind()) || Flusher.isPermanent(e)) {
+                    throw e;
+                }
+                LOG.warn("damaged checkpoint buffers are discarded: {}", e.getMessage());
+                set.delete();
+            }
+            sets.set(index, new BufferSet(files, SETS.get(index)));
         }
     }
 

@@ -102,8 +102,11 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
         }
     }
 
-    /// Returns a stored record, corrected by whether its buffers are there.
-    public DurableRecord verified(DurableRecord stored) {
+    /// Returns a stored record, corrected by whether its buffers are there. Damaged ones are discarded.
+    public DurableRecord verified(DurableRecord stored) throws BlockException {
+        if (buffers().isPresent()) {
+            stack.requireBuffers().discardDamaged(stored);
+        }
         boolean found = buffers().filter(it -> it.has(stored)).isPresent();
         boolean expected = switch (stored.standing()) {
             case FOLLOWING, STALE, FAILING_OVER -> stored.open() && !stored.volatileBuffers();

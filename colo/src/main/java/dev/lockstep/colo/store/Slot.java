@@ -33,15 +33,19 @@ import java.util.zip.CRC32C;
 ///     stamp 42
 ///     node 0123456789abcdef0123456789abcdef
 ///     checksums 12 30
+///     snapshots 9
 ///     crc32c 89abcdef
 ///
 /// Exactly these lines, in this order, each ended by a newline. `owner` is absent until a client has written through
 /// the volume, and older releases ignore it. `member` and `membership` are absent in a pair. Older releases also omit
-/// and ignore `stamp`, `node` and `checksums`. The checksum covers every byte before its own line. In its file empty
+/// and ignore `stamp`, `node`, `checksums` and `snapshots`.
+///
+/// The checksum covers every byte before its own line. In its file empty
 /// lines follow, up to [#BYTES], so that a slot keeps its size. Only very long names of members take it to
 /// [#BYTES_MAX].
 ///
 /// @param checksums the durable state of the checksum file, if the storing process maintains one
+/// @param snapshotList the number of the snapshot journal's list of segments; 0 if there is none
 /// @hidden
 public record Slot(
         long sequence,
@@ -50,7 +54,7 @@ public record Slot(
         Optional<Enrolment> enrolment,
         long stamp,
         Optional<Nonce> node,
-        Optional<ChecksumVersion> checksums) {
+        Optional<ChecksumVersion> checksums, long snapshotList) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
@@ -70,12 +74,12 @@ public record Slot(
             Optional<Enrolment> enrolment,
             long stamp,
             Optional<Nonce> node) {
-        this(sequence, record, owner, enrolment, stamp, node, Optional.empty());
+        this(sequence, record, owner, enrolment, stamp, node, Optional.empty(), 0);
     }
 
     /// Returns this slot with its record marked as an unclean shutdown.
     Slot opened() {
-        return new Slot(sequence, record.opened(), owner, enrolment, stamp, node, checksums);
+        return new Slot(sequence, record.opened(), owner, enrolment, stamp, node, checksums, snapshotList);
     }
 
     byte[] encode() {
@@ -103,7 +107,10 @@ public record Slot(
         }
         node.ifPresent(it -> line(text, "node", it));
         checksums.ifPresent(it -> line(text, "checksums", it.format()));
-        String body = text.toString();
+        if (snapshotList != 0) {
+line(text, "snapshots", snapshotList);
+}
+String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
     }
 
@@ -171,7 +178,7 @@ public record Slot(
                                 Optional.ofNullable(fields.get("membership")).map(Membership::parse))),
                 Long.parseLong(fields.getOrDefault("stamp", "0")),
                 Optional.ofNullable(fields.get("node")).map(Nonce::parse),
-                Optional.ofNullable(fields.get("checksums")).map(ChecksumVersion::parse));
+                Optional.ofNullable(fields.get("checksums")).map(ChecksumVersion::parse), Long.parseLong(fields.getOrDefault("snapshots", "0")));
     }
 
     private static Ownership parseOwner(String text) {

@@ -65,7 +65,9 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     /// The line `checksums` as it is stored. A process that maintains none drops it, as earlier releases do.
     private Supplier<Optional<ChecksumVersion>> checksums = Optional::empty;
 
-    /// Whether both slots are known to hold a membership record with snapshots.
+    private LongSupplier snapshotList;
+
+/// Whether both slots are known to hold a membership record with snapshots.
     private boolean storedSnapshots;
 
     private @Nullable IOException broken;
@@ -82,7 +84,9 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
         this.enrolment = newest.flatMap(Slot::enrolment);
         this.stamp = newest.map(Slot::stamp).orElse(0L);
         this.foundChecksums = newest.flatMap(Slot::checksums);
-        UUID drawn = UUID.randomUUID();
+        long foundList = newest.map(Slot::snapshotList).orElse(0L);
+this.snapshotList = () -> foundList;
+UUID drawn = UUID.randomUUID();
         this.nodeId = newest.flatMap(Slot::node)
                 .orElse(new Nonce(drawn.getMostSignificantBits(), drawn.getLeastSignificantBits()));
     }
@@ -161,6 +165,16 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     public void maintainChecksums(LongSupplier serial) {
         long label = sequence;
         checksums = () -> Optional.of(new ChecksumVersion(label, serial.getAsLong()));
+    }
+
+    /// Returns the number that the snapshot journal's list has reached. A lower one shows a restored journal.
+    public long snapshotList() {
+        return snapshotList.getAsLong();
+    }
+
+    /// Records the number of the snapshot journal's list with every further store.
+    public void maintainSnapshotList(LongSupplier number) {
+        snapshotList = number;
     }
 
     /// Reads the lineage of a complete disk from a state file, which may be in use; empty if it cannot be read.
@@ -312,7 +326,7 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
                                         nextEnrolment,
                                         nextStamp,
                                         Optional.of(nodeId),
-                                        checksums.get())
+                                        checksums.get(), snapshotList.getAsLong())
                                 .padded());
                 sequence++;
             } while (sequence < last);

@@ -4,7 +4,9 @@ package dev.lockstep.it.contract;
 enum Clause {
     /// No read returns anything but the last acknowledged write.
     RIGHT_DATA,
-    /// No request of a client fails.
+    /// No read of a snapshot or a checkpoint returns other data than the disk had then.
+RIGHT_SNAPSHOT,
+/// No request of a client fails.
     NO_ERROR,
     /// The disk is served without an operator's help.
     UNATTENDED,

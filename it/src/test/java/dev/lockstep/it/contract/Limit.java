@@ -12,13 +12,13 @@ import java.util.stream.Stream;
 /// `docs/guarantees.md` has each under its title, with the remedy.
 enum Limit {
     /// The peer is down, or outdated, when the damage strikes. No second copy has every write.
-    ONLY_COPY("The only current copy is damaged", Clause.NO_ERROR),
+    ONLY_COPY("The only current copy is damaged", Clause.NO_ERROR, Clause.UNATTENDED),
 
     /// Without an arbiter, a secondary cannot tell a primary that has lost its records from a new host.
     MANUAL_FAILOVER("A pair without an arbiter loses its primary's files", Clause.UNATTENDED),
 
     /// The primary keeps no before-images.
-    CHECKPOINT("A checkpoint has only one copy", Clause.REVERTIBLE);
+    CHECKPOINT("A checkpoint has only one copy", Clause.REVERTIBLE, Clause.NO_ERROR);
 
     final String title;
 
@@ -37,8 +37,8 @@ enum Limit {
     private boolean covers(Cell cell) {
         return switch (this) {
             case ONLY_COPY -> cell.kind().copies == 2 && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER) && cell.has(Damage.NO_SPACE);
-            case MANUAL_FAILOVER -> cell.kind().isPair() && cell.has(Role.PRIMARY) && (cell.has(Part.STATE) || cell.has(Damage.NO_SPACE) || (cell.has(Part.DATA) && cell.has(Damage.DELETED, Damage.OLDER)));
-            case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY);
+            case MANUAL_FAILOVER -> cell.kind().isPair() && (cell.has(Part.STATE, Damage.NO_SPACE) || (cell.has(Part.DATA) && cell.has(Damage.DELETED, Damage.OLDER)));
+case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && cell.has(Operation.REVERT, Operation.READ);
         };
     }
 }

@@ -70,7 +70,7 @@ final class Nodes extends Redundancy {
         return switch (part) {
             case DATA -> List.of(IMAGE);
             case CHECKSUMS -> List.of("state.crc", "state.bad*");
-            case BITMAP -> List.of("state*regions");
+            case BITMAP -> List.of("state.regions", "state.dirty");
             case JOURNAL -> List.of("state.snapshots**", "buffers/*");
             case STATE -> List.of("state", "state.[01]", "state.tmp");
         };
@@ -169,7 +169,10 @@ final class Nodes extends Redundancy {
 
     @Override
     BlockDevice client() throws Exception {
-        if (client == null) {
+        if (client != null && judge.waives(Clause.UNATTENDED)) {
+int _ = awaitPrimary();
+}
+if (client == null) {
             clientHost = awaitPrimary();
             client = connect(clientHost);
         }
@@ -189,7 +192,7 @@ void disconnect() {
         }
     }
 
-    /// Waits until a node serves. Where a limit expects that none will, the operator promotes the good copy.
+    /// Waits until a node serves. Where a limit expects that none will, the operator helps.
     private int awaitPrimary() {
         long deadline = System.nanoTime() + Duration.ofSeconds(10).toNanos();
         boolean mayHelp = judge.waives(Clause.UNATTENDED);
@@ -208,15 +211,20 @@ void disconnect() {
             }
             if (found.get() < 0 && mayHelp && System.nanoTime() - deadline > 0) {
                 judge.breach(Clause.UNATTENDED, "no node serves");
-                promoteGoodCopy();
+                help();
             }
             return found.get() >= 0;
         });
         return found.get();
     }
 
-    private void promoteGoodCopy() throws Exception {
-        boolean _ = accepts(() -> node(1 - cell.victim()).failover(FailoverTo.LATEST, true));
+    private void help() throws Exception {
+        if (cell.has(Damage.NO_SPACE)) {
+            judge.repairDrive();
+            revive();
+        } else {
+            boolean _ = accepts(() -> node(1 - cell.victim()).failover(FailoverTo.LATEST, true));
+        }
     }
 
     private static boolean serves(Status status) {
@@ -233,9 +241,17 @@ void disconnect() {
     }
 
     @Override
-    void recover() throws Exception {
-        int victim = cell.victim();
+    void recover() {
         until("all copies in sync", () -> {
+            revive();
+            int _ = awaitPrimary();
+            return Files.exists(image(cell.victim())) && isInSync();
+        });
+    }
+
+    /// Follows the advice for a node that has failed, or has not started.
+    private void revive() throws Exception {
+        int victim = cell.victim();
             if (nodes.containsKey(victim) && health(victim).disk() == DiskState.FAILED && !cell.has(Part.DATA)) {
                 judge.repairDrive();
             }
@@ -249,9 +265,7 @@ void disconnect() {
                 }
                 start(victim);
             }
-            int _ = awaitPrimary();
-            return Files.exists(image(victim)) && isInSync();
-        });
+            
     }
 
     private boolean isInSync() {

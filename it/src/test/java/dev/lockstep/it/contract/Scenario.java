@@ -235,10 +235,9 @@ injury.remember();
             breach(Clause.REVERTIBLE, e.description());
         }
         disk.start();
-        awaitResync();
-    }
+}
 
-    /// Runs an operator's command. It may be rejected because of the damage, but must work after the repair.
+/// Runs an operator's command. It may be rejected because of the damage, but must work after the repair.
     private void command(Redundancy.Step command) throws Exception {
         try {
             command.run();
@@ -302,14 +301,29 @@ injury.remember();
             breach(Clause.NO_ERROR, e.getMessage());
             injury.freeSpace();
             disk.disconnect();
-            disk.recover();
-            disk.repair();
+            if (cell.has(Damage.NO_SPACE)) {
+                disk.recover();
+            } else {
+                restoreBackup();
+            }
             request.run();
         }
     }
 
+    /// Writes the data again after a limit has cost some. The snapshots may share the loss.
+    private void restoreBackup() throws Exception {
+        disk.client().write(0, ByteBuffer.wrap(content), WriteFlag.DURABLE);
+        snapshots.clear();
+    }
+
     private void checkReads() throws Exception {
-        request(() -> checkData("the disk", content, DiskModel.read(disk.client(), 0, content.length)));
+        request(() -> {
+            Optional<String> wrong = difference("the disk", content, DiskModel.read(disk.client(), 0, content.length));
+            if (wrong.isPresent()) {
+                breach(Clause.RIGHT_DATA, wrong.get());
+                restoreBackup();
+            }
+        });
         for (Nonce id : snapshots.keySet()) {
             if (checkSnapshot(id) == 0) {
                 breach(Clause.REVERTIBLE, "no member can read the snapshot");
@@ -342,7 +356,7 @@ injury.remember();
     }
 
     private void checkData(String what, byte[] expected, byte[] found) {
-        difference(what, expected, found).ifPresent(it -> breach(Clause.RIGHT_DATA, it));
+        difference(what, expected, found).ifPresent(it -> breach(Clause.RIGHT_SNAPSHOT, it));
     }
 
     /// A good copy may still be catching up with other blocks, but never loses the one that the damage has hit.
