@@ -118,6 +118,11 @@ public final class LinkProtocol {
             return Optional.empty();
         }
 
+        /// Whether this node has requests for blocks that its primary must collect.
+        default boolean wantsBlocks() {
+            return false;
+        }
+
         /// Receives the ID of a primary's arbiter, and returns that of this node's; empty if it has none.
         default String compareArbiter(String primary, String store) throws InterruptedException {
             return "";
@@ -297,7 +302,7 @@ public final class LinkProtocol {
                                     .ifPresent(use -> reply.put("buffered-bytes", use.bytes())
                                             .put("limit-bytes", use.limitBytes()));
                             node.returnPathFault().ifPresent(fault -> reply.put("cannot-connect", fault));
-                            return reply;
+                            return node.wantsBlocks() ? reply.put("wants-blocks", true) : reply;
                         }));
     }
 
@@ -373,6 +378,11 @@ public final class LinkProtocol {
     /// Reads from the reply to a heartbeat why the secondary cannot connect to this node.
     public static Optional<String> returnPathFault(JsonNode reply) {
         return Optional.ofNullable(reply.path("cannot-connect").textValue());
+    }
+
+    /// Whether the reply to a heartbeat announces requests for blocks.
+    public static boolean wantsBlocks(JsonNode reply) {
+        return reply.path("wants-blocks").asBoolean();
     }
 
     /// Whether the reply to a heartbeat confirms the session. Releases that do not tell count as confirming.

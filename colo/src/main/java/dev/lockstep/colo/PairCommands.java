@@ -75,7 +75,8 @@ public record PairCommands(Supplier<Side> side) {
                     otherwise = "false")
             boolean repair,
 
-            @Argument("With `repair`: the member whose data is kept where neither checksums nor a majority decide.")
+            @Argument(
+                    "With `repair`: the member whose data is kept where neither checksums nor a majority decide. In a pair: `primary` or `secondary`.")
             @Nullable
             String prefer) {}
 

@@ -25,6 +25,8 @@ import dev.lockstep.image.OpenImage;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
@@ -221,6 +223,30 @@ public final class PairNodes implements AutoCloseable {
     /// Starts the write-back of the images' dirty pages. It blocks while the drive's queue is full.
     public void startWriteback() {
         parts().forEach(part -> WriteBehind.start(graph, part.edge()));
+    }
+
+    /// Returns when a file that an image refers to, such as a backing file, was last modified; 0 if there is none. The
+    /// result is [Long#MAX_VALUE] if data lies on a block device or a server, whose changes leave no trace.
+    public long dependenciesModifiedMillis() {
+        return parts.stream()
+                .mapToLong(
+                        part -> modifiedMillis(target(part.edge()), part.disk().file()))
+                .max()
+                .orElse(0);
+    }
+
+    private long modifiedMillis(Node node, @Nullable Path image) {
+        if (!node.children().isEmpty()) {
+            return node.children().values().stream()
+                    .mapToLong(edge -> modifiedMillis(target(edge), image))
+                    .max()
+                    .orElse(0);
+        }
+        Path file = Path.of(node.filename());
+        if (!Files.isRegularFile(file)) {
+            return Long.MAX_VALUE;
+        }
+        return file.equals(image) ? 0 : file.toFile().lastModified();
     }
 
     /// Returns the disks in order.

@@ -83,6 +83,7 @@ public record Status(
     /// @param verification the last complete comparison of the copies; null on a secondary, and before
     ///     the first one
     /// @param replicas null for a pair
+    /// @param integrity what the checksums have shown about this node's disk; null if it has none
     public record Health(
             Mode mode,
             DiskState disk,
@@ -94,7 +95,36 @@ public record Status(
             @Nullable Hook hook,
             @Nullable String pairId,
             @Nullable Verification verification,
-            @Nullable Replicas replicas) {
+            @Nullable Replicas replicas,
+            @Nullable Integrity integrity) {
+        /// Creates a report with the [#integrity] of `replicas`.
+        public Health(
+                Mode mode,
+                DiskState disk,
+                String connection,
+                @Nullable String arbiter,
+                @Nullable Long outOfSyncBytes,
+                @Nullable Boolean canServe,
+                Clients clients,
+                @Nullable Hook hook,
+                @Nullable String pairId,
+                @Nullable Verification verification,
+                @Nullable Replicas replicas) {
+            this(
+                    mode,
+                    disk,
+                    connection,
+                    arbiter,
+                    outOfSyncBytes,
+                    canServe,
+                    clients,
+                    hook,
+                    pairId,
+                    verification,
+                    replicas,
+                    replicas == null ? null : replicas.integrity());
+        }
+
         /// Creates a report without [#verification] and [#replicas].
         public Health(
                 Mode mode,
@@ -334,6 +364,7 @@ public record Status(
             json.set("clients", Json.of(health.clients()));
             json.set("hook", health.hook() == null ? null : Json.of(health.hook()));
             json.set("verification", health.verification() == null ? null : Json.of(health.verification()));
+            json.set("integrity", health.integrity() == null ? null : Json.of(health.integrity()));
             if (health.replicas() != null) {
                 json.setAll(Json.of(health.replicas()));
             }

@@ -179,13 +179,18 @@ final class CheckedBlocks {
 
     /// Makes the image, which the caller has locked, unchecked. A bad block is lost unless its data has changed.
     void acceptChanges() throws BlockException {
+        forgetChangedFaults();
+        ledger.loseChecksums(0, store.blocks());
+    }
+
+    /// Forgets the faults of the bad blocks that another program has overwritten. The caller has locked the image.
+    void forgetChangedFaults() throws BlockException {
         for (var wrong : ledger.wrongData().entrySet()) {
             long block = wrong.getKey();
             if (found(block).orElse(wrong.getValue()) != wrong.getValue()) {
                 ledger.forget(block, block + 1);
             }
         }
-        ledger.loseChecksums(0, store.blocks());
     }
 
     /// Writes a range that the caller has locked.

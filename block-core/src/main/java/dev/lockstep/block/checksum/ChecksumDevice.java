@@ -41,6 +41,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     private final BlockLedger ledger;
     private final CheckedBlocks blocks;
     private final BlockRepair repair;
+    private volatile boolean settlesByComparison;
 
     private ChecksumDevice(BlockDevice image, ChecksumStore store) {
         super(image);
@@ -349,12 +350,34 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         sync();
     }
 
+    /// Unsettles the whole image, because it cannot be shown that no other program has changed it. A block that matches
+    /// its checksum still counts as good.
+    public void unsettle() throws BlockException {
+        try (var _ = blocks.ranges.exclusive(0, size())) {
+            blocks.forgetChangedFaults();
+            ledger.add(Entry.UNSETTLED, 0, store.blocks());
+        }
+    }
+
+    /// Sets whether [#unchecked] and [#adopt] include the unsettled blocks, because no resync compares all of them.
+    public void setSettlesByComparison(boolean settlesByComparison) {
+        this.settlesByComparison = settlesByComparison;
+    }
+
+    private List<Entry> awaitingComparison() {
+        return settlesByComparison && !store.hasFlushFailed()
+                ? List.of(Entry.UNCHECKED, Entry.UNSETTLED)
+                : List.of(Entry.UNCHECKED);
+    }
+
     /// Computes the checksums of the unchecked blocks in a range from what the image holds.
     public void adopt(long offset, long length) throws BlockException {
         long end = Math.ceilDiv(offset + length, BLOCK_BYTES);
-        for (Run run = ledger.next(Entry.UNCHECKED, offset / BLOCK_BYTES); run.first() < end; ) {
-            long next = blocks.compute(Entry.UNCHECKED, new Run(run.first(), Math.min(end, run.end())));
-            run = ledger.next(Entry.UNCHECKED, next);
+        for (Entry entry : awaitingComparison()) {
+            for (Run run = ledger.next(entry, offset / BLOCK_BYTES); run.first() < end; ) {
+                long next = blocks.compute(entry, new Run(run.first(), Math.min(end, run.end())));
+                run = ledger.next(entry, next);
+            }
         }
     }
 
@@ -388,7 +411,9 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
 
     /// Returns the unchecked ranges. It does not block.
     public List<Extent> unchecked() {
-        return inBytes(ledger.runs(Entry.UNCHECKED));
+        RangeSet all = new RangeSet();
+        awaitingComparison().forEach(entry -> ledger.runs(entry).forEach(run -> all.add(run.first(), run.end())));
+        return inBytes(all.runs());
     }
 
     /// Records that nothing decides between the replicas' copies of some blocks. The caller keeps writes away.

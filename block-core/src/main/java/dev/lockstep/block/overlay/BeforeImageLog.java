@@ -10,10 +10,12 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BlockIndex.Entry;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.BitSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -23,7 +25,9 @@ import org.jspecify.annotations.Nullable;
 /// Before-images in blocks of 4 KiB, appended to one file and found through an index in memory.
 ///
 /// Holes and zero blocks are recorded without data. Each block has a checksum, which every read
-/// verifies.
+/// verifies. Data that is all zeroes therefore has another meaning: the disk had a [BadBlock] there, so the
+/// before-image
+/// is lost, and its reads fail in the same way.
 ///
 /// **Locks.** Saving holds its range exclusively until the blocks are in the index. A read holds its
 /// range shared from the lookup to the end of its read of the disk. A writer that finds its range in
@@ -151,14 +155,18 @@ public final class BeforeImageLog implements BeforeImages {
         }
         try {
             int count = (int) (end - first);
-            if (!readDisk(first * BLOCK_BYTES, buffer.limit((int) (byteOffset(end) - first * BLOCK_BYTES)), now)) {
+            BitSet lost = new BitSet(0);
+            buffer.limit((int) (byteOffset(end) - first * BLOCK_BYTES));
+            if (!now) {
+                readAroundBadBlocks(first * BLOCK_BYTES, buffer, lost);
+            } else if (!disk.readNow(first * BLOCK_BYTES, buffer)) {
                 return false;
             }
             Zeroes.put(buffer.limit(count * BLOCK_BYTES));
             for (int from = 0, to; from < count; from = to) {
-                boolean zero = isZero(buffer, from);
+                boolean zero = isZero(buffer, from) && !lost.get(from);
                 to = from + 1;
-                while (to < count && isZero(buffer, to) == zero) {
+                while (to < count && (isZero(buffer, to) && !lost.get(to)) == zero) {
                     to++;
                 }
                 if (zero) {
@@ -171,6 +179,20 @@ public final class BeforeImageLog implements BeforeImages {
         } finally {
             recycle(buffer);
         }
+    }
+
+    /// Fills a buffer from index 0, with zeroes for the bad blocks, whose indices `lost` receives.
+    private void readAroundBadBlocks(long offset, ByteBuffer buffer, BitSet lost) throws BlockException {
+        if (!BadBlock.tryRead(disk::read, offset, buffer)) {
+            for (int at = 0; at < buffer.limit(); at += BLOCK_BYTES) {
+                ByteBuffer block = buffer.slice(at, Math.min(BLOCK_BYTES, buffer.limit() - at));
+                if (buffer.limit() <= BLOCK_BYTES || !BadBlock.tryRead(disk::read, offset + at, block)) {
+                    Zeroes.put(block);
+                    lost.set(at / BLOCK_BYTES);
+                }
+            }
+        }
+        buffer.position(buffer.limit());
     }
 
     private static boolean isZero(ByteBuffer blocks, int index) {
@@ -315,6 +337,9 @@ public final class BeforeImageLog implements BeforeImages {
                 if (LogFile.checksum(buffer, block) != run.get(block).checksum()) {
                     throw LogRecords.damaged(
                             file, file.slotOffset(run.get(block).slot()));
+                }
+                if (isZero(buffer, block)) {
+                    throw BadBlock.at(this, run.get(block).block() * BLOCK_BYTES);
                 }
             }
             target.put(buffer.slice(skip, Math.min(target.remaining(), buffer.limit() - skip)));

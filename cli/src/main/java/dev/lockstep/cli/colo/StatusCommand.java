@@ -26,8 +26,8 @@ import picocli.CommandLine.Option;
             "",
             "With --json, a node's status is one object with at least role, state (waiting, syncing, running, degraded,"
                     + " failing-over, stale, inconsistent, failed), epoch, generation, inSync,"
-                    + " holdsWrites, bufferedBytes and peer (address, connected, lastHeardMs; or null). With members it also has node, primary, minReplicas,"
-                    + " inSyncReplicas, holdReason, members and integrity."
+                    + " holdsWrites, bufferedBytes, integrity and peer (address, connected, lastHeardMs; or null). With members it also has node, primary, minReplicas,"
+                    + " inSyncReplicas, holdReason and members."
         },
         footer = {
             "",
@@ -127,6 +127,7 @@ final class StatusCommand implements Callable<Integer> {
         if (sync.isObject() && !status.has("members")) {
             line(text, "copied", SyncReport.text(sync));
         }
+        integrity(text, status.path("integrity"));
         JsonNode verification = status.path("verification");
         if (verification.isObject()) {
             long differing = verification.path("differingBytes").asLong();
@@ -207,7 +208,6 @@ final class StatusCommand implements Callable<Integer> {
         if (status.path("holdReason").isTextual()) {
             line(text, "writes", "wait for " + status.path("holdReason").asText());
         }
-        integrity(text, status.path("integrity"));
     }
 
     private static void integrity(StringBuilder text, JsonNode integrity) {
@@ -224,7 +224,7 @@ final class StatusCommand implements Callable<Integer> {
             line(
                     text,
                     "unreadable",
-                    "%d bytes at offset %d; if no member has them, overwrite them from a backup"
+                    "%d bytes at offset %d; if no other node has them, overwrite them from a backup"
                             .formatted(
                                     range.path("length").asLong(),
                                     range.path("offset").asLong()));

@@ -6,6 +6,7 @@ import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
+import java.io.PrintStream;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
@@ -23,6 +24,7 @@ import picocli.CommandLine.Option;
             "",
             "It prints one line for each range that differs: the disk's name if there are several, the offset, and the length in bytes."
                     + " With members the line ends with those whose copies are wrong, with 'no-majority', or with 'lost' if no copy is intact."
+                    + " For a pair, those lines go to standard error."
                     + " The exit status is 1 if a range differs and has not been repaired.",
             "",
             "Run it on the primary of a running pair, or on any of more members."
@@ -35,15 +37,15 @@ final class VerifyCommand implements Callable<Integer> {
     @Option(
             names = "--repair",
             description =
-                    "Rewrite the copies that fail their checksums or are outvoted, on the primary too. Other ranges are left unchanged."
-                            + " In a pair, the primary's data is copied to the secondary.")
+                    "Rewrite the copies that fail their checksums or are outvoted, on the primary too. Other ranges are left unchanged.")
     private boolean repair;
 
     @Option(
             names = "--prefer",
             paramLabel = "MEMBER",
             description =
-                    "With --repair: where neither checksums nor a majority decide, overwrite the other copies with this member's data.")
+                    "With --repair: where neither checksums nor a majority decide, overwrite the other copies with this member's data."
+                            + " In a pair, give primary or secondary.")
     private @Nullable String prefer;
 
     @Override
@@ -66,6 +68,12 @@ final class VerifyCommand implements Callable<Integer> {
                 JsonNode verified =
                         primary.execute("colo-verify", prefer == null ? arguments : arguments.put("prefer", prefer));
                 JsonNode votes = verified.path("votes");
+                boolean isDetail = !status.has("members") && !votes.isEmpty();
+                if (isDetail) {
+                    for (JsonNode range : verified.path("differing")) {
+                        printRange(System.out, range, status.path("disks"), "");
+                    }
+                }
                 for (JsonNode range : votes.isEmpty() ? verified.path("differing") : votes) {
                     List<String> minority = range.path("minority")
                             .valueStream()
@@ -74,7 +82,11 @@ final class VerifyCommand implements Callable<Integer> {
                     boolean decided = range.path("majority").asBoolean(true);
                     boolean isLost = !decided && !minority.isEmpty();
                     String outcome = isLost ? "lost" : "no-majority";
-                    printRange(range, status.path("disks"), decided ? String.join(",", minority) : outcome);
+                    printRange(
+                            isDetail ? System.err : System.out,
+                            range,
+                            status.path("disks"),
+                            decided ? String.join(",", minority) : outcome);
                     lost += isLost ? 1 : 0;
                     outvoted.addAll(minority);
                     undecided += decided ? 0 : 1;
@@ -101,6 +113,9 @@ final class VerifyCommand implements Callable<Integer> {
         } else if (lost > 0) {
             throw new IOException(
                     "no member in sync has an intact copy of the ranges marked lost; restore them from a backup or write them again");
+        } else if (undecided > 0 && !status.has("members")) {
+            throw new IOException(
+                    "the disks differ in the ranges marked no-majority, and no checksum shows which is right; check both copies, and pass --repair --prefer primary or --repair --prefer secondary to overwrite the other one");
         } else if (undecided > 0) {
             throw new IOException(
                     "no majority of the copies agrees on the ranges marked no-majority, so %s; restore them from a backup, write them again, or pass --repair --prefer MEMBER"
@@ -125,7 +140,7 @@ final class VerifyCommand implements Callable<Integer> {
         return 0;
     }
 
-    private static void printRange(JsonNode range, JsonNode disks, String verdict) {
+    private static void printRange(PrintStream out, JsonNode range, JsonNode disks, String verdict) {
         for (JsonNode disk : disks) {
             long offset =
                     range.path("offset").asLong() - disk.path("offsetBytes").asLong();
@@ -135,7 +150,7 @@ final class VerifyCommand implements Callable<Integer> {
                     offset + range.path("length").asLong());
             if (from < end) {
                 String name = disks.size() > 1 ? disk.path("name").asText() + " " : "";
-                System.out.printf("%s%d %d%s%n", name, from, end - from, verdict.isEmpty() ? "" : " " + verdict);
+                out.printf("%s%d %d%s%n", name, from, end - from, verdict.isEmpty() ? "" : " " + verdict);
             }
         }
     }

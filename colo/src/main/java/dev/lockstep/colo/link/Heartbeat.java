@@ -13,7 +13,6 @@ import java.net.SocketTimeoutException;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// Sends the heartbeats of one session. A broken connection is reported at once; the state machine detects silence.
@@ -26,7 +25,7 @@ final class Heartbeat implements AutoCloseable {
     private static final Duration REPLY_TIMEOUT = Duration.ofNanos(Timing.HEARTBEAT_TIMEOUT_NANOS);
 
     private final Peer peer;
-    private final Consumer<Event> post;
+    private final PeerConnection.Host owner;
 
     /// The connection to a single node; null for a host.
     private final @Nullable QmpClient client;
@@ -39,16 +38,16 @@ final class Heartbeat implements AutoCloseable {
     private Optional<String> returnPathFault = Optional.empty();
 
     /// Creates a heartbeat to a host. Nothing is sent before [#begin].
-    Heartbeat(Peer host, Consumer<Event> post) {
+    Heartbeat(Peer host, PeerConnection.Host owner) {
         this.peer = host;
-        this.post = post;
+        this.owner = owner;
         this.client = null;
     }
 
     /// Connects to a single node. Nothing is sent before [#begin].
-    Heartbeat(Peer node, Duration timeout, Consumer<Event> post) throws IOException, InterruptedException {
+    Heartbeat(Peer node, Duration timeout, PeerConnection.Host owner) throws IOException, InterruptedException {
         this.peer = node;
-        this.post = post;
+        this.owner = owner;
         this.client =
                 QmpClient.connect(node.monitor(), timeout, node.tls().client(node.monitor()), new QmpClient.Listener() {
                     @Override
@@ -156,16 +155,19 @@ final class Heartbeat implements AutoCloseable {
     }
 
     private void report(Nonce ticking, JsonNode reply, long sentNanos) throws IOException {
-        post.accept(new Event.Heard(ticking));
+        owner.post(new Event.Heard(ticking));
         if (LinkProtocol.confirms(reply)) {
-            post.accept(new Event.Confirmed(ticking, sentNanos));
+            owner.post(new Event.Confirmed(ticking, sentNanos));
         }
         Optional<String> fault = LinkProtocol.returnPathFault(reply);
         if (!fault.equals(returnPathFault)) {
             returnPathFault = fault;
-            post.accept(new Event.ReturnPathTested(ticking, fault));
+            owner.post(new Event.ReturnPathTested(ticking, fault));
         }
-        LinkProtocol.bufferUse(reply).ifPresent(use -> post.accept(new Event.Buffered(ticking, use)));
+        if (LinkProtocol.wantsBlocks(reply)) {
+            owner.supplyBlocks();
+        }
+        LinkProtocol.bufferUse(reply).ifPresent(use -> owner.post(new Event.Buffered(ticking, use)));
     }
 
     private void pause(long untilNanos) {
@@ -179,7 +181,7 @@ final class Heartbeat implements AutoCloseable {
     private void lose(IOException cause) {
         // A connection that is lost before the session fails the first heartbeat.
         if (!closed && session != null) {
-            post.accept(new Event.LinkLost(Optional.ofNullable(session), String.valueOf(cause.getMessage())));
+            owner.post(new Event.LinkLost(Optional.ofNullable(session), String.valueOf(cause.getMessage())));
         }
     }
 }

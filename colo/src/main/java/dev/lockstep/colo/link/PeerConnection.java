@@ -27,6 +27,9 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
         /// Queues an event for the state machine.
         void post(Event event);
 
+        /// Begins to answer the requests for blocks that a pair's secondary has announced. It does not block.
+        void supplyBlocks();
+
         /// Returns what the peer must have too, for a pair of this name.
         LinkProtocol.Common common(String name);
 

@@ -100,11 +100,11 @@ final class PeerLink implements AutoCloseable {
     private void openHeartbeat() throws IOException, InterruptedException {
         if (connect().isHost()) {
             // A host publishes its own addresses, so its target needs no check.
-            replaceHeartbeat(new Heartbeat(peer, host::post));
+            replaceHeartbeat(new Heartbeat(peer, host));
             return;
         }
         peer.requireTarget(ioTimeout);
-        replaceHeartbeat(new Heartbeat(peer, CONNECT_TIMEOUT, host::post));
+        replaceHeartbeat(new Heartbeat(peer, CONNECT_TIMEOUT, host));
     }
 
     /// Opens and closes a connection to each of the peer's addresses.

@@ -2,6 +2,8 @@ package dev.lockstep.colo.node;
 
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.checksum.BadBlock;
@@ -10,9 +12,14 @@ import dev.lockstep.block.checksum.ChecksumFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.Snapshot;
 import dev.lockstep.block.journal.SnapshotDevice;
+import dev.lockstep.colo.ColoMonitor;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.MemberStatus;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
@@ -28,10 +35,11 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.Semaphore;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The monitor commands with which members repair each other's bad blocks, and their client. Thread-safe.
+/// The monitor commands with which nodes repair each other's bad blocks, and their client. Thread-safe.
 ///
 /// `x-block-find` asks for a block by its checksum. It waits for no write, so any reader on any member can use it.
 /// `x-block-resend` has the primary rewrite blocks on a secondary that cannot recognise the right data.
@@ -53,14 +61,24 @@ final class BlockExchange implements BlockSource {
 
     record Resend(String member, long offset, long length) {}
 
+    /// Runs commands on another node.
+    interface Link {
+        JsonNode execute(String command, ObjectNode arguments) throws IOException, InterruptedException;
+    }
+
     private final NodeExecutor executor;
+    private final ColoMonitor monitor;
+    private final BlockRelay relay;
+    private final Semaphore relaying = new Semaphore(1);
 
     /// Short enough that silent members do not make the waiting read count as a hung disk.
     private final Duration timeout;
 
-    BlockExchange(NodeExecutor executor, Duration ioTimeout) {
+    BlockExchange(NodeExecutor executor, ColoMonitor monitor, Duration ioTimeout) {
+        this.monitor = monitor;
         this.executor = executor;
         timeout = Collections.min(List.of(TIMEOUT_MAX, ioTimeout.dividedBy(6)));
+        relay = new BlockRelay(timeout);
     }
 
     List<Command<?>> commands() {
@@ -75,7 +93,8 @@ final class BlockExchange implements BlockSource {
                                         Base64.getEncoder()
                                                 .encodeToString(ScopedValue.where(ANSWERING, true)
                                                         .call(() -> find(it))))),
-                Command.action(RESEND, "Rewrites bad blocks of a secondary.", Resend.class, this::resend));
+                Command.action(RESEND, "Rewrites bad blocks of a secondary.", Resend.class, this::resend),
+                relay.command());
     }
 
     /// Returns the block, or no bytes.
@@ -124,12 +143,7 @@ final class BlockExchange implements BlockSource {
         if (ANSWERING.isBound() || !node.isCurrent()) {
             return found;
         }
-        List<String> holders = node.members().stream()
-                .filter(it -> it.promotable() && it.condition() != MemberStatus.Condition.DISCONNECTED)
-                .sorted(Comparator.comparing(it -> !it.primary()))
-                .map(it -> it.member().name())
-                .toList();
-        for (String holder : holders) {
+        for (String holder : holders(node)) {
             if (found.size() < checksums.size()) {
                 call(holder, client -> fetch(client, checksums, found));
             }
@@ -137,15 +151,25 @@ final class BlockExchange implements BlockSource {
         return found;
     }
 
-    private void fetch(QmpClient client, Map<Long, Integer> checksums, Map<Long, ByteBuffer> found)
+    private static List<String> holders(ReplicaState node) {
+        if (!node.hasMembers()) {
+            return node.state() == State.RUNNING ? List.of(Member.PEER) : List.of();
+        }
+        return node.members().stream()
+                .filter(it -> it.promotable() && it.condition() != MemberStatus.Condition.DISCONNECTED)
+                .sorted(Comparator.comparing(it -> !it.primary()))
+                .map(it -> it.member().name())
+                .toList();
+    }
+
+    private void fetch(Link client, Map<Long, Integer> checksums, Map<Long, ByteBuffer> found)
             throws IOException, InterruptedException {
         for (Map.Entry<Long, Integer> block : checksums.entrySet()) {
             long offset = block.getKey();
             if (!found.containsKey(offset)) {
                 Find request = new Find(offset, Integer.toUnsignedLong(block.getValue()), sharingSnapshot(offset));
-                byte[] data = client.execute(FIND, Json.of(request), timeout)
-                        .path("data")
-                        .binaryValue();
+                byte[] data =
+                        client.execute(FIND, Json.of(request)).path("data").binaryValue();
                 if (data != null && data.length > 0 && data.length <= BLOCK_BYTES) {
                     found.put(offset, ByteBuffer.wrap(data));
                 }
@@ -164,23 +188,53 @@ final class BlockExchange implements BlockSource {
 
     /// Asks the primary to rewrite a range of this secondary.
     void requestResend(ReplicaState node, long offset, int length) {
-        Resend request = new Resend(node.name().orElseThrow(), offset, length);
-        node.membership()
-                .ifPresent(it -> call(it.primary(), client -> client.execute(RESEND, Json.of(request), timeout)));
+        Resend request = new Resend(node.hasMembers() ? node.name().orElseThrow() : Member.PEER, offset, length);
+        call(
+                node.membership().map(Membership::primary).orElse(Member.PEER),
+                client -> client.execute(RESEND, Json.of(request)));
+    }
+
+    /// Whether this secondary has a request that its primary must collect.
+    boolean hasRelayedRequests() {
+        return relay.hasCommands();
+    }
+
+    /// Begins to answer the requests of a pair's secondary. It does not block.
+    void answerRelayedRequests() {
+        if (relaying.tryAcquire()) {
+            Thread.ofVirtual().name("colo-block-relay").start(() -> {
+                try {
+                    call(Member.PEER, secondary -> BlockRelay.serve(secondary, this::answer));
+                } finally {
+                    relaying.release();
+                }
+            });
+        }
+    }
+
+    private JsonNode answer(String command, ObjectNode arguments) throws IOException, InterruptedException {
+        if (!command.equals(FIND) && !command.equals(RESEND)) {
+            throw new IOException("'%s' is not a request for blocks".formatted(command));
+        }
+        return monitor.execute(command, arguments);
     }
 
     private interface Calls {
-        void run(QmpClient client) throws IOException, InterruptedException;
+        void run(Link client) throws IOException, InterruptedException;
     }
 
     /// Runs commands on another member. A failure leaves the blocks bad, and a later attempt may succeed.
     private void call(String member, Calls calls) {
         Optional<Peer> peer = executor.peer().peer(member);
-        if (peer.isEmpty()) {
-            return;
-        }
-        try (QmpClient client = peer.get().connect(timeout, new QmpClient.Listener() {})) {
-            calls.run(client);
+        ReplicaState node = executor.actor().node();
+        try {
+            if (!node.hasMembers() && node.role() == Role.SECONDARY) {
+                calls.run(relay);
+            } else if (peer.isPresent()) {
+                try (QmpClient client = peer.get().connect(timeout, new QmpClient.Listener() {})) {
+                    calls.run((command, arguments) -> client.execute(command, arguments, timeout));
+                }
+            }
         } catch (IOException e) {
             LOG.debug("cannot repair blocks from {}: {}", member, e.getMessage());
         } catch (InterruptedException _) {

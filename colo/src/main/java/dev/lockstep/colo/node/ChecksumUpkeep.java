@@ -11,6 +11,7 @@ import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -21,8 +22,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The background work on a member's checksums. It reports and retries bad blocks, settles the ranges that a crash has
-/// left in doubt, and writes changed checksums back.
+/// The background work on a node's checksums. It reports and retries bad blocks, settles the ranges that a crash has
+/// left in doubt, writes changed checksums back, and sweeps the [ChecksumMarks] of a pair.
 final class ChecksumUpkeep {
     private static final long INTERVAL_NANOS = TimeUnit.SECONDS.toNanos(1);
     private static final int ROUNDS_PER_WRITE_BACK = 10;
@@ -40,13 +41,16 @@ final class ChecksumUpkeep {
     private final AtomicBoolean mayWarn = new AtomicBoolean(true);
     private final Semaphore storing = new Semaphore(1);
     private final Semaphore repairing = new Semaphore(1);
+    private final Semaphore touching = new Semaphore(1);
+    private final long sweepIntervalNanos;
 
     /// What an attempt at a repair depends on.
-    private record Attempt(List<Extent> bad, List<MemberStatus.Condition> members) {}
+    private record Attempt(List<Extent> bad, List<MemberStatus.Condition> members, State state) {}
 
     // Only the actor's thread uses the remaining fields.
     private long roundNanos = System.nanoTime();
     private long round;
+    private long sweptNanos = System.nanoTime();
     private @Nullable Attempt lastAttempt;
     private long lastAttemptRound;
     private int retryRounds;
@@ -55,7 +59,12 @@ final class ChecksumUpkeep {
         this.name = options.name;
         this.executor = executor;
         this.monitor = monitor;
-        exchange = new BlockExchange(executor, options.ioTimeout);
+        exchange = new BlockExchange(executor, monitor, options.ioTimeout);
+        sweepIntervalNanos = options.clearInterval.toNanos();
+    }
+
+    BlockExchange exchange() {
+        return exchange;
     }
 
     /// Connects a new filter to the other members.
@@ -69,7 +78,7 @@ final class ChecksumUpkeep {
     private void report(long offset) {
         String error = "the block at offset %d is unreadable or does not match its checksum".formatted(offset);
         if (mayWarn.getAndSet(false)) {
-            LOG.warn("{}: {}; it is rewritten if another member has it", name, error);
+            LOG.warn("{}: {}; it is rewritten if another node has it", name, error);
         }
         monitor.report(
                 new QuorumEvent.ReportBad(QuorumEvent.Operation.READ, error, PairNodes.LOCAL, offset, BLOCK_BYTES));
@@ -84,9 +93,11 @@ final class ChecksumUpkeep {
         roundNanos = System.nanoTime();
         round++;
         mayWarn.set(true);
+        executor.checksums().pairMarks().ifPresent(this::maintainMarks);
         Attempt attempt = new Attempt(
                 device.badBlocks(),
-                node.members().stream().map(MemberStatus::condition).toList());
+                node.members().stream().map(MemberStatus::condition).toList(),
+                node.state());
         boolean isNew = !attempt.equals(lastAttempt);
         if ((device.needsWriteBack() && (isNew || round % ROUNDS_PER_WRITE_BACK == 0))
                 || (device.isUnsettled(0, device.size()) && node.isReconciled())) {
@@ -99,6 +110,16 @@ final class ChecksumUpkeep {
             if (!attempt.bad.isEmpty() && node.isCurrent() && node.diskState() != DiskState.FAILED) {
                 start(repairing, () -> repair(node, attempt.bad));
             }
+        }
+    }
+
+    private void maintainMarks(ChecksumMarks marks) {
+        if (marks.needsTouch()) {
+            start(touching, marks::touch);
+        }
+        if (roundNanos - sweptNanos >= sweepIntervalNanos && storing.availablePermits() > 0) {
+            sweptNanos = roundNanos;
+            start(storing, executor.checksums()::sweepMarks);
         }
     }
 

@@ -217,7 +217,7 @@ final class DataPath implements AutoCloseable {
             guest.release();
             secondary.buffers().ifPresent(buffers -> {
                 droppedBytes = buffers.hiddenBytes();
-                local = buffers.beginCommit();
+                local = secondary.beginCommit();
             });
             device = newPrimary(actor, peers);
             nodes.promote();
@@ -234,9 +234,11 @@ final class DataPath implements AutoCloseable {
     }
 
     private BlockDevice newPrimary(Actor actor, MemberAddresses peers) {
+        // During a commit, the disk itself still has the writes that are being rolled back.
+        Gate reader = local.equals(disk) ? unreported : local;
         PrimaryExecutor created = new PrimaryExecutor(
                 nodes,
-                new LocalDisk(local, unreported, outOfSync, snapshots, checksums::device),
+                new LocalDisk(local, reader, outOfSync, snapshots, checksums::device),
                 guest,
                 peers,
                 new PrimaryExecutor.Settings(

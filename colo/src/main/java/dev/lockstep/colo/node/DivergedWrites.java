@@ -1,13 +1,16 @@
 package dev.lockstep.colo.node;
 
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 import static java.nio.file.StandardOpenOption.CREATE;
 import static java.nio.file.StandardOpenOption.TRUNCATE_EXISTING;
 import static java.nio.file.StandardOpenOption.WRITE;
 
 import dev.lockstep.block.AtomicFile;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.Diverged;
@@ -114,11 +117,39 @@ final class DivergedWrites {
         }
     }
 
+    /// Reads into a buffer from index 0. A bad sector must not prevent the resync that repairs it, so its block is
+    /// saved as
+    /// zeroes. The read fails if no block is readable.
+    private static void read(PairNodes.Part part, long offset, ByteBuffer piece) throws BlockException {
+        try {
+            part.edge().read(offset, piece.duplicate());
+        } catch (BlockException e) {
+            boolean hasData = piece.limit() <= BLOCK_BYTES;
+            for (int at = 0; at < piece.limit(); at += BLOCK_BYTES) {
+                hasData |= readBlock(part, offset + at, piece.slice(at, Math.min(BLOCK_BYTES, piece.limit() - at)));
+            }
+            if (!hasData || e.kind() != BlockException.Kind.IO) {
+                throw e;
+            }
+        }
+    }
+
+    private static boolean readBlock(PairNodes.Part part, long offset, ByteBuffer block) {
+        try {
+            PageCache.bypassing(() -> part.edge().read(offset, block.duplicate()));
+            return true;
+        } catch (BlockException e) {
+            LOG.warn("the diverged writes are saved without the block at offset {}: {}", offset, e.getMessage());
+            Zeroes.put(block);
+            return false;
+        }
+    }
+
     private static void copy(PairNodes.Part part, long from, long end, FileChannel file) throws IOException {
         ByteBuffer piece = ByteBuffer.allocate(PIECE_BYTES);
         for (long at = from; at < end; at += PIECE_BYTES) {
             piece.clear().limit((int) Math.min(PIECE_BYTES, end - at));
-            part.edge().read(at, piece.duplicate());
+            read(part, at, piece);
             boolean zeroes = Zeroes.fill(piece);
             while (!zeroes && piece.hasRemaining()) {
                 file.write(piece, at + piece.position());

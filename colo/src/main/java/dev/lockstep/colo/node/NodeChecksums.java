@@ -16,6 +16,7 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.store.ChecksumVersion;
 import dev.lockstep.colo.store.StateFile;
@@ -32,10 +33,10 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// The checksums of a member's disk, in the file `STATE.crc`. `STATE.bad` has a copy of its bad blocks. Thread-safe.
+/// The checksums of a node's disk, in the file `STATE.crc`. `STATE.bad` has a copy of its bad blocks. Thread-safe.
 ///
 /// The filter lies directly on the image and lives as long as the node, so it sees every request in either role. A pair
-/// gets it when it is converted. The methods that use the state file run at the start, or between two stores.
+/// has [ChecksumMarks] above it. The methods that use the state file run at the start, or between two stores.
 final class NodeChecksums implements AutoCloseable {
     /// The system property that turns checksums off, for measurements.
     private static final String PROPERTY = "lockstep.checksums";
@@ -44,6 +45,7 @@ final class NodeChecksums implements AutoCloseable {
 
     private final Path path;
     private final Path badBlocks;
+    private final Path marksFile;
     private final PairNodes nodes;
     private final StateFile stateFile;
     private final Consumer<ChecksumDevice> onOpen;
@@ -60,8 +62,8 @@ final class NodeChecksums implements AutoCloseable {
     private volatile @Nullable Open open;
     private volatile Gate disk;
 
-    /// Whether the checksums have yet to be opened. That is tried once.
-    private volatile boolean mayOpen;
+    /// Null on a member, and without checksums.
+    private volatile @Nullable ChecksumMarks pairMarks;
 
     /// Whether the image may have been changed after a crash, and has not been in sync since.
     volatile boolean mayBeTampered;
@@ -69,9 +71,9 @@ final class NodeChecksums implements AutoCloseable {
     private volatile boolean abandoned;
     private volatile boolean failing;
 
-    /// Opens the checksums if the node is a member. [#start] follows.
+    /// Opens the checksums. [#start] follows.
     ///
-    /// @param marks returns the ranges that the write-intent bitmap marks
+    /// @param marks returns the ranges that a member's write-intent bitmap marks
     /// @param onOpen receives each new filter before its first request
     NodeChecksums(
             NodeOptions options,
@@ -86,13 +88,12 @@ final class NodeChecksums implements AutoCloseable {
         this.stateFile = stateFile;
         this.marks = marks;
         this.onOpen = onOpen;
-        mayOpen = options.arbiter != null && !"false".equals(System.getProperty(PROPERTY));
-        disk = mayOpen ? new Gate(nodes.disk()) : nodes.disk();
-        if (mayOpen) {
+        this.marksFile = StateFile.checksumMarks(options.state);
+        boolean isEnabled = !"false".equals(System.getProperty(PROPERTY));
+        disk = isEnabled ? new Gate(nodes.disk()) : nodes.disk();
+        if (isEnabled) {
             checkReaders();
-        }
-        if (mayOpen && (options.settings.members().self().isPresent() || hasMembers(stateFile.enrolment()))) {
-            open(true);
+            open(options.settings.members().self().isEmpty() && !hasMembers(stateFile.enrolment()));
         }
     }
 
@@ -111,7 +112,7 @@ final class NodeChecksums implements AutoCloseable {
 
     /// Whether [#disk] leads through the filter. That stays true after [#close], when it fails every request.
     boolean checksReads() {
-        return disk.device() instanceof ChecksumDevice;
+        return disk.device() instanceof ChecksumDevice || disk.device() instanceof ChecksumMarks;
     }
 
     Optional<ChecksumDevice> device() {
@@ -119,44 +120,87 @@ final class NodeChecksums implements AutoCloseable {
     }
 
     /// Applies the marks that a crash has left. The write-intent bitmap is open.
-    void start() throws BlockException {
+    void start() throws IOException {
+        ChecksumMarks own = pairMarks;
         Open current = open;
-        if (current != null) {
+        if (own != null) {
+            own.start();
+        } else if (current != null) {
             current.device.useMarks(marks);
         }
     }
 
-    /// Gives a pair its checksums before its first membership record is stored.
+    /// Clears those marks of a pair that are no longer needed.
+    void sweepMarks() {
+        boolean _ = maintain(_ -> {
+            ChecksumMarks own = pairMarks;
+            if (own != null) {
+                own.sweep();
+            }
+        });
+    }
+
+    Optional<ChecksumMarks> pairMarks() {
+        return Optional.ofNullable(pairMarks);
+    }
+
+    /// Leaves the marking to the write-intent bitmap, before a pair stores its first membership record.
     void beforeStore(Optional<Enrolment> enrolment) throws IOException {
-        if (mayOpen && hasMembers(enrolment)) {
-            open(false);
+        ChecksumMarks own = pairMarks;
+        Open current = open;
+        if (own == null || current == null || !hasMembers(enrolment)) {
+            return;
+        }
+        busy.acquireUninterruptibly();
+        try (Closeable _ = busy::release) {
+            own.delete();
+            pairMarks = null;
+            current.device.setSettlesByComparison(false);
+            current.device.flush();
             start();
         }
     }
 
-    private void open(boolean mayBeValid) throws IOException {
-        mayOpen = false;
+    /// Returns the marks for a pair's new filter; null for a member's.
+    private @Nullable ChecksumMarks newMarks(ChecksumDevice device, boolean isPair) {
+        device.setSettlesByComparison(isPair);
+        return isPair ? new ChecksumMarks(device, marksFile) : null;
+    }
+
+    /// Whether another program may have changed a pair's images in a way that the state file does not show.
+    private boolean mayHaveChanged(ChecksumMarks own) {
+        return stateFile.diskIdentity() != DiskIdentity.SAME
+                || !own.explainsModification(Math.max(stateFile.modifiedMillis(), nodes.dependenciesModifiedMillis()));
+    }
+
+    private void open(boolean isPair) throws IOException {
+        // A new member's bitmap says nothing about the checksums that the node has kept in a pair.
+        boolean mayBeValid = isPair || hasMembers(stateFile.enrolment());
         Gate file = null;
         disk.drain();
         try {
             file = new Gate(openFile());
             ChecksumDevice device = ChecksumDevice.open(nodes.disk(), file, badBlocks, ChecksumCache.SHARED);
+            ChecksumMarks own = newMarks(device, isPair);
             if (!mayBeValid
                     || !device.hadHeader()
                     || !stateFile.vouchesForChecksums(new ChecksumVersion(device.label(), device.serial()))) {
                 loadBadBlocks(device);
-                if (hasMembers(stateFile.enrolment()) && !device.badBlocks().isEmpty()) {
+                if (stateFile.record().isPresent() && !device.badBlocks().isEmpty()) {
                     device.acceptChanges();
                 } else {
                     device.invalidate(0);
                 }
+            } else if (own != null && mayHaveChanged(own)) {
+                device.unsettle();
             }
             device.setLabel(stateFile.sequence());
             device.sync();
             stateFile.maintainChecksums(
                     () -> device().map(ChecksumDevice::serial).orElse(0L));
             onOpen.accept(device);
-            disk.replace(device);
+            disk.replace(own == null ? device : own);
+            pairMarks = own;
             open = new Open(device, file);
         } catch (IOException e) {
             if (file != null) {
@@ -290,6 +334,7 @@ final class NodeChecksums implements AutoCloseable {
                     rearrange(end, nodes.disk().size() - bytesBefore);
                 } else if (disk.remeasure() > bytesBefore) {
                     invalidate(bytesBefore);
+                    start();
                 }
             }
         }
@@ -300,17 +345,21 @@ final class NodeChecksums implements AutoCloseable {
     private void rearrange(long movedFrom, long movedBy) throws IOException {
         Open last = open;
         disk = new Gate(nodes.disk());
-        if (mayOpen || last != null) {
-            checkReaders();
-        }
         if (last == null) {
             return;
+        }
+        checkReaders();
+        ChecksumMarks lastMarks = pairMarks;
+        if (lastMarks != null) {
+            lastMarks.close();
         }
         last.device.close();
         ChecksumDevice device = ChecksumDevice.open(nodes.disk(), last.file, badBlocks, ChecksumCache.SHARED);
         onOpen.accept(device);
         open = new Open(device, last.file);
-        disk = new Gate(device);
+        ChecksumMarks own = newMarks(device, lastMarks != null);
+        pairMarks = own;
+        disk = new Gate(own == null ? device : own);
         device.invalidate(0);
         for (Extent bad : last.device.badBlocks()) {
             long split = Math.clamp(Math.ceilDiv(movedFrom, BLOCK_BYTES) * BLOCK_BYTES, bad.offset(), bad.end());
@@ -339,10 +388,12 @@ final class NodeChecksums implements AutoCloseable {
         }
         disk.fail(new BlockException(BlockException.Kind.GONE, "this node has stopped"));
         try (BlockDevice _ = last.file.device();
+                ChecksumMarks _ = pairMarks;
                 ChecksumDevice device = last.device) {
             if (isClean) {
                 device.setLabel(stateFile.sequence());
                 device.stop();
+                pairMarks().ifPresent(ChecksumMarks::touch);
             }
         } catch (BlockException e) {
             LOG.warn("{}: cannot store the checksums: {}", nodes.pair(), e.getMessage());

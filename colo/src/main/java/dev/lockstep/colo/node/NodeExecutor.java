@@ -208,6 +208,15 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         return checksums;
     }
 
+    BlockExchange blockExchange() {
+        return upkeep.exchange();
+    }
+
+    @Override
+    public void supplyBlocks() {
+        blockExchange().answerRelayedRequests();
+    }
+
     DiskDamage damage() {
         return damage;
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
@@ -92,6 +93,7 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
         } else if (volume != null) {
             canServe = waitingFor == null;
         }
+        Integrity integrity = executor.checksums().integrity().orElse(null);
         return new Status.Health(
                 node.mode(),
                 node.diskState(),
@@ -112,7 +114,8 @@ record NodeStatus(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                         .flatMap(PrimaryExecutor::lastVerification)
                         .map(NodeStatus::verification)
                         .orElse(null),
-                members.replicas(executor.checksums().integrity().orElse(null)));
+                members.replicas(integrity),
+                integrity);
     }
 
     private static Status.Verification verification(VerifyResult result) {

@@ -116,6 +116,11 @@ final class PeerRequests implements LinkProtocol.Receiver {
     }
 
     @Override
+    public boolean wantsBlocks() {
+        return executor.blockExchange().hasRelayedRequests();
+    }
+
+    @Override
     public LinkProtocol.Common common() {
         return executor.common(options.name);
     }

@@ -292,7 +292,7 @@ public final class ReplicaNode implements Side, MemberNode {
         return executor.damage().unrepaired();
     }
 
-    /// Returns what the checksums have shown about this member's disk; nothing for a pair.
+    /// Returns what the checksums have shown about this node's disk.
     ///
     /// @hidden
     @Override

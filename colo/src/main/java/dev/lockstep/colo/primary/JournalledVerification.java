@@ -9,12 +9,9 @@ import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Side.SnapshotFault;
 import dev.lockstep.colo.history.SnapshotVerification;
 import dev.lockstep.colo.link.MemberAddresses;
-import dev.lockstep.nbd.client.RemoteDevice;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
 
 /// Runs a [Verification] on a volume with snapshots. Its repairs bypass the members' journals, and the snapshots are
 /// compared in the same range afterwards. Thread-safe.
@@ -22,13 +19,11 @@ final class JournalledVerification {
     private final PairDevice pair;
     private final SnapshotDevice local;
     private final MemberAddresses addresses;
-    private final PeerSessions sessions;
 
-    JournalledVerification(PairDevice pair, SnapshotDevice local, MemberAddresses addresses, PeerSessions sessions) {
+    JournalledVerification(PairDevice pair, SnapshotDevice local, MemberAddresses addresses) {
         this.pair = pair;
         this.local = local;
         this.addresses = addresses;
-        this.sessions = sessions;
     }
 
     /// Runs the step.
@@ -72,30 +67,14 @@ final class JournalledVerification {
     }
 
     /// The repairs of one step.
-    private final class Repairs implements Verification.Repair, AutoCloseable {
-        private final Map<AttachedPeer, RemoteDevice> targets = new HashMap<>();
+    private final class Repairs extends PeerRepairs {
         private final Gate journalled;
         private final List<AttachedPeer> peers;
 
         Repairs(Gate journalled, List<AttachedPeer> peers) {
+            super(pair.localCopy);
             this.journalled = journalled;
             this.peers = peers;
-        }
-
-        @Override
-        public void overwrite(AttachedPeer peer, long offset, ByteBuffer data) throws BlockException {
-            RemoteDevice target = targets.get(peer);
-            if (target == null) {
-                target = sessions.openRepairs(peer);
-                targets.put(peer, target);
-            }
-            try {
-                new Gate(target).write(offset, data, WriteFlag.NONE);
-            } catch (BlockException e) {
-                // The write may still arrive, so the session must end before the range is unlocked.
-                sessions.lost(peer.session, e);
-                throw e;
-            }
         }
 
         /// Writes the right data again, through every journal. The range then counts as changed since the newest
@@ -106,11 +85,6 @@ final class JournalledVerification {
             for (AttachedPeer peer : peers) {
                 pair.resyncIo(peer).overwrite(offset, content.duplicate());
             }
-        }
-
-        @Override
-        public void close() {
-            targets.values().forEach(RemoteDevice::close);
         }
     }
 }

@@ -16,7 +16,7 @@ import java.util.Optional;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
-/// Reads the primary's disk. On a volume with members, a range that the disk cannot read is taken from another
+/// Reads the primary's disk. A range that the disk cannot read is taken from another
 /// member and rewritten. If no member has a [BadBlock], only its reads fail. The disk counts as failed if the rewrite
 /// fails. A truncated or corrupt image is not rewritten, because the extent of its damage is unknown. Thread-safe.
 final class LocalCopy {
@@ -76,15 +76,14 @@ final class LocalCopy {
     /// Reads a range, and returns the error if it is one that a rewrite may cure. The buffer's position then stays.
     @Nullable
     BlockException tryRead(long offset, ByteBuffer target) throws BlockException {
-        if (outOfSync.tracking().rules().repairsReads()) {
-            try {
-                unreported.read(offset, target.duplicate());
-                target.position(target.limit());
-                return null;
-            } catch (BlockException e) {
-                if (e.kind() == Kind.IO) {
-                    return e;
-                }
+
+        try {
+            unreported.read(offset, target.duplicate());
+            target.position(target.limit());
+            return null;
+        } catch (BlockException e) {
+            if (e.kind() == Kind.IO) {
+                return e;
             }
         }
         gate.read(offset, target);

@@ -12,7 +12,7 @@ import java.util.function.Supplier;
 /// @param gate the disk. An error of a request here is reported to the state machine
 /// @param unreported the same disk, for reads whose errors a rewrite may cure
 /// @param snapshots the journal below the disk, if it has one
-/// @param checksums supplies the filter on the image. A pair has none until it is converted
+/// @param checksums supplies the filter on the image, if it has one
 /// @hidden
 public record LocalDisk(
         Gate gate,

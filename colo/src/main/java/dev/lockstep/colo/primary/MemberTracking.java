@@ -15,7 +15,7 @@ import java.util.function.Consumer;
 /// Every member marks it before it writes to its disk, so two members differ only within the union of their marks.
 /// Only [#sweep] clears marks.
 final class MemberTracking implements Tracking {
-    private static final Rules RULES = new Rules(true, true, false);
+    private static final Rules RULES = new Rules(true, false);
 
     private final OutOfSyncTracker core;
 

@@ -27,7 +27,7 @@ import java.util.function.Consumer;
 ///
 /// The write-intent bitmap is a coarser, durable superset, from which tracking resumes after a crash.
 final class PairTracking implements Tracking {
-    private static final Rules RULES = new Rules(false, false, true);
+    private static final Rules RULES = new Rules(false, true);
 
     /// The minimum interval for clearing marks after a store, so that an occasionally written region costs at most
     /// one sync in it.

@@ -251,13 +251,8 @@ final class PeerSessions {
             };
         } catch (BlockException e) {
             LOG.debug("the copy of {} is compared through its page cache: {}", peer.member, reason(e));
-            return pair.outOfSync().tracking().rules().repairsReads() ? openChecksums(peer) : () -> {};
+            return pair.outOfSync().tracking().rules().marksOnSecondary() ? openChecksums(peer) : () -> {};
         }
-    }
-
-    /// Connects to the export through which a peer's disk is repaired without saving before-images.
-    RemoteDevice openRepairs(AttachedPeer peer) throws BlockException {
-        return RemoteDevice.open(options(peer.member, peer.session + LocalDisk.REPAIR_EXPORT_SUFFIX));
     }
 
     /// Divides the present limit among the resyncs that are running.

@@ -97,8 +97,7 @@ public final class PrimaryExecutor implements AutoCloseable {
         watchWrites();
         sessions = new PeerSessions(pair, nodes, peers, settings, post);
         verifier = new Verifier(pair, nodes.pair(), settings.verifyEvery(), sessions::openScrub, reports);
-        disk.snapshots()
-                .ifPresent(it -> verifier.includeSnapshots(new JournalledVerification(pair, it, peers, sessions)));
+        disk.snapshots().ifPresent(it -> verifier.includeSnapshots(new JournalledVerification(pair, it, peers)));
         backfill = new Periodic(
                 "colo-checksums",
                 ChecksumBackfill.POLL_INTERVAL,

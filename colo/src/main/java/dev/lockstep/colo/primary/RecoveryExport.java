@@ -75,6 +75,8 @@ public final class RecoveryExport implements BlockDevice {
                 session.write(at, block, WriteFlag.NONE);
             }
         }
+        // A deferred write would end the loss.
+        session.flush();
         checksums()
                 .markLost(
                         offset,

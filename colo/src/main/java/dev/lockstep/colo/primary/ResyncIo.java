@@ -137,13 +137,30 @@ final class ResyncIo {
             if (end == first) {
                 end = marked.nextClear(first, Math.min(marked.size(), first + COPY_BACK_CLUSTERS));
                 int length = (int) (Math.min(size, end * OutOfSyncTracker.CLUSTER_BYTES) - offset);
-                local.read(offset, ours.clear().limit(length));
-                replica.gate.read(offset, theirs.clear().limit(length));
-                if (!ours.flip().equals(theirs.flip())) {
-                    local.write(offset, theirs, WriteFlag.NONE);
-                }
+                copyBack(offset, ours.slice(0, length), theirs.slice(0, length));
             }
             first = marked.nextSet(end);
+        }
+    }
+
+    /// A block that the peer cannot read keeps its local data, which the resync then sends.
+    private void copyBack(long offset, ByteBuffer ours, ByteBuffer theirs) throws BlockException {
+        try {
+            replica.gate.read(offset, theirs.duplicate());
+        } catch (BlockException e) {
+            if (e.kind() != BlockException.Kind.IO) {
+                throw e;
+            }
+            for (int at = 0;
+                    ours.limit() > BlockChecksums.BLOCK_BYTES && at < ours.limit();
+                    at += BlockChecksums.BLOCK_BYTES) {
+                int length = Math.min(BlockChecksums.BLOCK_BYTES, ours.limit() - at);
+                copyBack(offset + at, ours.slice(at, length), theirs.slice(at, length));
+            }
+            return;
+        }
+        if (!BadBlock.tryRead(local::read, offset, ours) || !ours.equals(theirs)) {
+            local.write(offset, theirs, WriteFlag.NONE);
         }
     }
 

@@ -17,9 +17,8 @@ sealed interface Tracking extends MarkedBytes permits PairTracking, MemberTracki
     /// The properties of a protocol that the data path follows.
     ///
     /// @param marksOnSecondary whether a secondary marks its write-intent bitmap before it writes
-    /// @param repairsReads whether a range that the primary cannot read is taken from a peer
     /// @param flushNeedsPeers whether a failure of a peer fails the state machine's flush
-    record Rules(boolean marksOnSecondary, boolean repairsReads, boolean flushNeedsPeers) {}
+    record Rules(boolean marksOnSecondary, boolean flushNeedsPeers) {}
 
     /// A flush that has begun.
     interface Flush {

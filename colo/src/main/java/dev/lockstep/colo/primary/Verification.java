@@ -24,6 +24,11 @@ import java.util.stream.IntStream;
 ///
 /// Ranges that are holes on all disks are skipped. That needs no lock, because a write of the guest reaches them all.
 final class Verification {
+    /// The names of a pair's copies.
+    static final String PRIMARY = "primary";
+
+    private static final String SECONDARY = "secondary";
+
     /// A run ends after the piece in which it reaches this many ranges, which bounds its result.
     private static final int RANGES_MAX = 1024;
 
@@ -55,8 +60,7 @@ final class Verification {
     }
 
     /// @param local the edge through which the primary's disk is repaired
-    /// @param voter the primary's member name. For a pair it is empty, the result lists whole pieces, and the
-    ///     primary's copy is preferred
+    /// @param voter the primary's member name. For a pair it is empty, and the differing ranges are whole pieces
     Verification(
             PairDevice pair,
             Gate local,
@@ -72,16 +76,9 @@ final class Verification {
         this.voter = voter;
         this.request = request;
         piece = new PieceCopies(pair.localCopy, peers);
-        if (voter.isEmpty() && request.preferred().isPresent()) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    "cannot prefer a copy: a pair is repaired from its primary; switch over first, or omit --prefer");
-        }
-        preferred = voter.isEmpty()
-                ? 0
-                : request.preferred().isEmpty()
-                        ? NONE
-                        : copyOf(request.preferred().get());
+        preferred = request.preferred().isEmpty()
+                ? NONE
+                : copyOf(request.preferred().get());
     }
 
     private int copyOf(String member) throws BlockException {
@@ -90,13 +87,19 @@ final class Verification {
         if (!members.contains(member)) {
             throw new BlockException(
                     Kind.INVALID,
-                    "cannot prefer the copy on '%s': it is not in sync; choose one of %s"
-                            .formatted(member, String.join(", ", members)));
+                    "cannot prefer the copy on '%s': %s; choose one of %s"
+                            .formatted(
+                                    member,
+                                    voter.isEmpty() ? "a pair's copies are named by their roles" : "it is not in sync",
+                                    String.join(", ", members)));
         }
         return members.indexOf(member);
     }
 
     private String member(int copy) {
+        if (voter.isEmpty()) {
+            return copy == 0 ? PRIMARY : SECONDARY;
+        }
         return copy == 0 ? voter.orElseThrow() : peers.get(copy - 1).member;
     }
 
@@ -117,7 +120,7 @@ final class Verification {
         long at = request.offset();
         while (at < size
                 && dataBytes < request.dataBytesMax()
-                && differing.size() < RANGES_MAX
+                && Math.max(votes.size(), differing.size()) < RANGES_MAX
                 && (at == request.offset() || System.nanoTime() - began < DURATION_NANOS)) {
             long end = Math.min(size, ExtentCursor.holeEnd(maps, at));
             if (end == at) {
@@ -134,6 +137,9 @@ final class Verification {
             at = end;
         }
         missing.sync();
+        if (voter.isPresent()) {
+            votes.forEach(vote -> differing.add(new Side.Range(vote.offset(), vote.length())));
+        }
         return new VerifyStep(
                 new Side.Verified(at, pair.size(), differing, votes), dataBytes, repairedBytes, differingBytes);
     }
@@ -207,11 +213,8 @@ final class Verification {
     }
 
     private void report(BlockVerdict verdict, long offset, int length) {
-        if (voter.isPresent()) {
-            List<String> wrong =
-                    verdict.wrong().stream().map(this::member).sorted().toList();
-            add(new Side.Vote(offset, length, verdict.isDecided(), wrong));
-        }
+        List<String> wrong = verdict.wrong().stream().map(this::member).sorted().toList();
+        add(new Side.Vote(offset, length, verdict.isDecided(), wrong));
     }
 
     /// Adds a vote, or extends the previous one if it ends there with the same outcome.
@@ -222,12 +225,10 @@ final class Verification {
             if (last.offset() + last.length() == from && last.minority().equals(vote.minority())) {
                 from = last.offset();
                 votes.removeLast();
-                differing.removeLast();
             }
         }
         long length = vote.offset() + vote.length() - from;
         votes.add(new Side.Vote(from, length, vote.majority(), vote.minority()));
-        differing.add(new Side.Range(from, length));
     }
 
     private void rewrite(long offset, ByteBuffer content, List<Integer> copies, boolean wasReadable, Repair repair)

@@ -5,6 +5,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.primary.VerifyRequest.Voters;
 import java.time.Duration;
@@ -154,13 +155,11 @@ final class Verifier {
     /// Whether the primary and some peers are more than half of the members. Only their agreement creates checksums,
     /// because a checksum of damaged data would later overrule the absent copies.
     boolean isMajority(List<AttachedPeer> peers) {
-        return membership
-                .filter(it -> 2 * (peers.size() + 1) > it.members().size())
-                .isPresent();
+        return 2 * (peers.size() + 1) > memberCount();
     }
 
     private int memberCount() {
-        return membership.map(it -> it.members().size()).orElse(0);
+        return membership.map(it -> it.members().size()).orElse(2);
     }
 
     /// Returns the first offset from `offset` on at which a member in sync lacks a checksum; at least the disk's size
@@ -230,7 +229,7 @@ final class Verifier {
         VerifyStep step =
                 extended != null && members.flatMap(Membership::snapshots).isPresent()
                         ? extended.run(verification, self.orElseThrow(), peers, request, journalledRepairs)
-                        : verification.run();
+                        : run(verification, peers);
         if (step.repairedBytes() > 0) {
             for (AttachedPeer peer : peers) {
                 pair.flushWith(peer);
@@ -240,13 +239,25 @@ final class Verifier {
         return step;
     }
 
+    /// Keeps the damage out of a pair's checkpoint, unless the peer's release has no export for that.
+    private VerifyStep run(Verification verification, List<AttachedPeer> peers) throws BlockException {
+        if (membership.isPresent() || peers.stream().anyMatch(peer -> peer.scrub() == null)) {
+            return verification.run();
+        }
+        try (PeerRepairs targets = new PeerRepairs(pair.localCopy)) {
+            return verification.run(Long.MAX_VALUE, targets);
+        }
+    }
+
     private void report(List<Side.Vote> votes, Optional<String> self) {
         for (Side.Vote vote : votes) {
             if (!vote.majority()) {
                 reports.accept(new QuorumEvent.Failure(quorum, vote.offset(), vote.length()));
             }
             for (String member : vote.minority()) {
-                String node = self.equals(Optional.of(member)) ? PairNodes.LOCAL : PairNodes.remoteName(member);
+                String node = member.equals(self.orElse(Verification.PRIMARY))
+                        ? PairNodes.LOCAL
+                        : PairNodes.remoteName(self.isEmpty() ? Member.PEER : member);
                 reports.accept(new QuorumEvent.ReportBad(
                         QuorumEvent.Operation.READ, null, node, vote.offset(), vote.length()));
             }

@@ -179,14 +179,15 @@ public final class CheckpointBuffers {
 
     /// Begins a failover that keeps the checkpoint and the guest's writes, for [#commit].
     ///
+    /// @param losses durably marks a range of the disk as lost, because its before-image is
     /// @return the gate to the resulting disk, on which the primary's device is built
-    public Gate beginCommit() {
+    Gate beginCommit(Layers.Ranges losses) {
         finish();
         Layers kept = layers;
         if (kept == null) {
             return disk;
         }
-        CommitDevice device = new CommitDevice(disk, kept);
+        CommitDevice device = new CommitDevice(disk, kept, losses);
         Commit begun = new Commit(device, new Gate(device));
         commit = begun;
         return begun.edge();

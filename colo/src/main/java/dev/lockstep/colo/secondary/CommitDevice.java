@@ -1,5 +1,7 @@
 package dev.lockstep.colo.secondary;
 
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
@@ -8,6 +10,7 @@ import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -30,10 +33,13 @@ final class CommitDevice implements BlockDevice {
 
     private final Gate disk;
     private final Layers layers;
+    private final Layers.Ranges losses;
     private final RangeLock locks = new RangeLock(Layers.CLUSTER_BYTES);
     private final CommitProgress progress = new CommitProgress();
 
-    CommitDevice(Gate disk, Layers layers) {
+    /// @param losses durably marks a range of the disk as lost, because its before-image is
+    CommitDevice(Gate disk, Layers layers, Layers.Ranges losses) {
+        this.losses = losses;
         this.disk = disk;
         this.layers = layers;
     }
@@ -194,9 +200,20 @@ final class CommitDevice implements BlockDevice {
             }
             while (at < extent.end()) {
                 ByteBuffer bytes = scratch.slice(0, (int) Math.min(scratch.capacity(), extent.end() - at));
-                layers.readMerged(at, bytes);
-                disk.write(at, bytes.flip(), WriteFlag.NONE);
+                copyData(at, bytes);
                 at += bytes.capacity();
+            }
+        }
+    }
+
+    private void copyData(long offset, ByteBuffer bytes) throws BlockException {
+        if (BadBlock.tryRead(layers::readMerged, offset, bytes)) {
+            disk.write(offset, bytes, WriteFlag.NONE);
+        } else if (bytes.limit() <= BLOCK_BYTES) {
+            losses.accept(offset, bytes.limit());
+        } else {
+            for (int at = 0; at < bytes.limit(); at += BLOCK_BYTES) {
+                copyData(offset + at, bytes.slice(at, Math.min(BLOCK_BYTES, bytes.limit() - at)));
             }
         }
     }

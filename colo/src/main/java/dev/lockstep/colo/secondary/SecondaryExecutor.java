@@ -2,6 +2,7 @@ package dev.lockstep.colo.secondary;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.colo.Actor;
@@ -171,7 +172,13 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
             }
         });
         Export export = host.target()
-                .open(session, edge, checksums, disk.forRepairs(edge), scrub, new RecoveryExport(edge, disk));
+                .open(
+                        session,
+                        edge,
+                        checksums,
+                        SavingFilter.bypassing(disk.forRepairs(edge)),
+                        scrub,
+                        new RecoveryExport(edge, disk));
         host.monitor().daemon().list(targetId(), host.nodes().disk(), export);
         // Buffers report only when they become full, and these may be full already.
         Buffers place = settings.place();
@@ -194,6 +201,15 @@ public final class SecondaryExecutor implements SecondaryStack.Listener, AutoClo
                 throw e;
             }
         });
+    }
+
+    /// Begins a failover to the checkpoint on a node with buffers, and returns the gate to the resulting disk.
+    public Gate beginCommit() {
+        return stack.requireBuffers()
+                .beginCommit((offset, length) -> disk.checksums()
+                        .get()
+                        .orElseThrow(() -> BadBlock.at(disk.gate(), offset))
+                        .markLost(offset, length, _ -> 0));
     }
 
     /// Commits the buffers to the disk after a failover to the checkpoint.

@@ -137,16 +137,20 @@ public final class StateFile implements AutoCloseable {
         return path.resolveSibling(path.getFileName() + ".bad");
     }
 
+    /// Returns the bitmap of the regions in which a pair's checksum file may be out of date.
+    public static Path checksumMarks(Path path) {
+        return path.resolveSibling(path.getFileName() + ".dirty");
+    }
+
     /// Returns the number of the last store.
     public long sequence() {
         return sequence;
     }
 
-    /// Whether a checksum file describes the disks that were found at the start: the last process has maintained it as
-    /// a member, and neither it nor this file has been restored from another time.
+    /// Whether a checksum file describes the disks that were found at the start: the last process has maintained it,
+    /// and neither it nor this file has been restored from another time.
     public boolean vouchesForChecksums(ChecksumVersion version) {
         return identity != DiskIdentity.CHANGED
-                && enrolment.flatMap(Enrolment::membership).isPresent()
                 && foundChecksums.filter(it -> !version.isOlderThan(it)).isPresent()
                 && version.label() <= sequence;
     }

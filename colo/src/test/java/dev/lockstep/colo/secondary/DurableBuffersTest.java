@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -224,7 +225,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     }
 
     private static void rollBack(SecondaryStack stack) throws BlockException {
-        stack.guest().serve(stack.requireBuffers().beginCommit());
+        stack.guest().serve(stack.requireBuffers().beginCommit((_, _) -> fail()));
         stack.requireBuffers().commit((_, _) -> {});
         stack.requireBuffers().settle();
     }

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
@@ -96,7 +97,7 @@ class SecondaryStackTest {
             run.run(50, 1);
             run.stack.fence(run.stack.closeTarget("failover"));
             run.stack.guest().hold();
-            Gate below = run.stack.requireBuffers().beginCommit();
+            Gate below = run.stack.requireBuffers().beginCommit((_, _) -> fail());
             try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
                 Future<?> commit = threads.submit(() -> {
                     run.stack.guest().serve(below);
@@ -121,7 +122,7 @@ class SecondaryStackTest {
         StackHistory run = new StackHistory(disk, BufferStore.inMemory(), NO_LIMIT, Seeds.next("durable write"));
         run.stack.fence(run.stack.closeTarget("failover"));
         run.stack.guest().hold();
-        Gate below = run.stack.requireBuffers().beginCommit();
+        Gate below = run.stack.requireBuffers().beginCommit((_, _) -> fail());
         run.stack.requireBuffers().failFlushes(new BlockException(Kind.IO, "the commit has failed"));
 
         below.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
@@ -273,7 +274,7 @@ class SecondaryStackTest {
         assertTrue(guest.writeNow(8192, page.clear()));
         assertTrue(guest.readNow(0, page.clear()), "from the active buffer");
         run.stack.fence(run.stack.closeTarget("failover"));
-        run.stack.guest().serve(run.stack.requireBuffers().beginCommit());
+        run.stack.guest().serve(run.stack.requireBuffers().beginCommit((_, _) -> fail()));
         assertTrue(guest.writeNow(5L * Layers.CLUSTER_BYTES, page.clear()), "not buffered");
         assertFalse(guest.writeNow(0, page.clear()), "buffered");
         run.stack.requireBuffers().commit((_, _) -> {});
@@ -292,7 +293,7 @@ class SecondaryStackTest {
                 tasks.add(threads.submit(() -> run.write(run.guest(index, 99), 120)));
             }
             tasks.add(threads.submit(() -> {
-                run.stack.guest().serve(run.stack.requireBuffers().beginCommit());
+                run.stack.guest().serve(run.stack.requireBuffers().beginCommit((_, _) -> fail()));
                 commitUntilDone(run.stack);
                 return null;
             }));

@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
 import dev.lockstep.block.BlockDeviceContract;
 import dev.lockstep.block.BlockException;
@@ -114,7 +115,7 @@ class StackCrashTest implements SecondaryStack.Listener {
     private void failOver(CrashingHost host, SecondaryStack stack, Random random) throws Exception {
         stack.fence(stack.closeTarget("failover"));
         host.store(Standing.FAILING_OVER, 3);
-        stack.guest().serve(stack.requireBuffers().beginCommit());
+        stack.guest().serve(stack.requireBuffers().beginCommit((_, _) -> fail()));
         // Writes from now on converge while all buffers are still present.
         guestSteps(host, stack, 3, random, 4);
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
@@ -192,7 +193,7 @@ class StackCrashTest implements SecondaryStack.Listener {
             assertTrue(stack.requireBuffers().adopt(record));
             byte[] seen = DiskModel.read(stack.guest().gate(), 0, SIZE);
             expected.checkCrashed(crash.instant(), seen);
-            stack.guest().serve(stack.requireBuffers().beginCommit());
+            stack.guest().serve(stack.requireBuffers().beginCommit((_, _) -> fail()));
             stack.requireBuffers().commit((_, _) -> {});
             stack.requireBuffers().settle();
             assertArrayEquals(seen, host.diskContents(), "what is committed");

@@ -147,6 +147,12 @@ public final class PairState extends NodeState {
         return state == State.RUNNING && peer.session.equals(Optional.of(session));
     }
 
+    /// A pair's resync does not compare the regions that its checksums doubt. The verification that follows it does.
+    @Override
+    public boolean isReconciled() {
+        return false;
+    }
+
     @Override
     public boolean hasSuccessor() {
         return role == Role.PRIMARY && state == State.RUNNING && policy().handsOver(settings);
