@@ -341,8 +341,20 @@ class Nodes(Lockstep):
 
         wait_for(f"{primary} to be the primary", reached)
 
+    def await_checksums(self):
+        """Waits until the data that the images had at the start has checksums. The nodes compute them in the background."""
+        for monitor in map(self.connect, self.names):
+            wait_for("the checksums", lambda: time.sleep(0.2) or not (monitor.execute("colo-status").get("integrity") or {}).get("uncheckedBytes"), 3600)
+
     def bytes_sent(self):
         return sum(sum(relay.counts) for relays in self.relays.values() for relay in relays)
+
+
+class UncheckedNodes(Nodes):
+    """A pair without checksums."""
+
+    def spawn(self, *command):
+        return super().spawn("env", f"LOCKSTEP_JAVA_OPTS={os.environ.get('LOCKSTEP_JAVA_OPTS', '')} -Dlockstep.checksums=false", *command)
 
 
 class Members(Nodes):
@@ -368,11 +380,6 @@ class Members(Nodes):
         self.monitor.execute("colo-failover", to="latest", force=True)
         self.await_state("P", "running")
         self.first_resync_seconds = time.monotonic() - began
-
-    def await_checksums(self):
-        """Waits until the data that the images had at the start has checksums. The members compute them in the background."""
-        for monitor in map(self.connect, self.names):
-            wait_for("the checksums", lambda: time.sleep(0.2) or not monitor.execute("colo-status")["integrity"]["uncheckedBytes"], 3600)
 
     def await_successor(self, old):
         """Waits until another member is the primary and acknowledges writes."""

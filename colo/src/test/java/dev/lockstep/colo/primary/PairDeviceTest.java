@@ -312,7 +312,7 @@ class PairDeviceTest {
                         pair.localCopy.gate,
                         pair.peersInSync(),
                         Optional.empty(),
-                        VerifyRequest.of(0, true),
+                        VerifyRequest.preferring(0, "primary"),
                         new MissingChecksums())
                 .run()
                 .verified()
