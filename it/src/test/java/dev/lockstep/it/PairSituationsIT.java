@@ -278,9 +278,9 @@ class PairSituationsIT {
         Peer.Result found = primary.colo("verify");
         assertEquals(1, found.exit());
         assertEquals("vdb 0 1048576\n", found.output());
-        Peer.Result repaired = primary.colo("verify --repair").expectSuccess();
-        assertEquals(found.output(), repaired.output());
-        assertTrue(repaired.errors().contains("copied the listed ranges"), repaired::errors);
+        assertTrue(found.errors().contains("vdb 0 4096 secondary\n"), found::errors);
+primary.colo("verify --repair").expectSuccess();
+primary.colo("verify").expectSuccess();
     }
 
     private void restartBoth(String options) {

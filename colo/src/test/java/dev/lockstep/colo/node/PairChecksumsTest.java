@@ -1,0 +1,367 @@
+package dev.lockstep.colo.node;
+
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.Integrity;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.colo.Disks;
+import dev.lockstep.colo.Side;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.colo.SecondaryOptions.Buffers;
+import dev.lockstep.colo.machine.FailoverTo;
+import dev.lockstep.colo.machine.Mode;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.machine.SyncMode;
+import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.FileTime;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import org.awaitility.core.ThrowingRunnable;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/// Tests the checksums of a pair with fixed roles, whose secondary cannot connect to its primary. A block's value is its
+/// first byte.
+class PairChecksumsTest {
+    private static final int SIZE = 3 * REGION_BYTES;
+    private static final String PRIMARY = "primary";
+    private static final String SECONDARY = "secondary";
+
+    @TempDir
+    Path directory;
+
+    private final Map<String, ReplicaNode> nodes = new HashMap<>();
+    private Mode mode = Mode.SYNC;
+    private Duration clearInterval = Duration.ofHours(1);
+
+    @BeforeEach
+    void createDisks() throws IOException {
+        for (String host : List.of(PRIMARY, SECONDARY)) {
+            try (var file = new RandomAccessFile(disk(host).toFile(), "rw")) {
+                file.setLength(SIZE);
+            }
+        }
+    }
+
+    @AfterEach
+    void crashAll() throws IOException {
+        for (String host : List.of(PRIMARY, SECONDARY)) {
+            if (nodes.containsKey(host)) {
+                nodes.remove(host).crash();
+            }
+        }
+    }
+
+    @Test
+    void each_node_repairs_its_damaged_blocks_from_the_other() throws Exception {
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        write(PRIMARY, BLOCK_BYTES, 2);
+        rot(PRIMARY, 0, 9);
+        rot(SECONDARY, BLOCK_BYTES, 9);
+
+        assertEquals(1, read(PRIMARY, 0));
+        try (RemoteDevice client = open(PRIMARY)) {
+            client.write(BLOCK_BYTES + 512, ByteBuffer.allocate(512).put(0, (byte) 3), WriteFlag.NONE);
+        }
+
+        eventually(() -> assertEquals(-1, Files.mismatch(disk(PRIMARY), disk(SECONDARY))));
+        assertEquals(2, stored(SECONDARY, BLOCK_BYTES));
+        assertEquals(1, node(PRIMARY).status().toJson().at("/integrity/repairedBlocks").asInt());
+    }
+
+    /// The empty image has checksums at once, but they show nothing about the other one.
+    @Test
+    void a_repair_without_checksums_needs_a_choice() throws Exception {
+        rot(PRIMARY, 0, 1);
+        startPair(SyncMode.NONE);
+
+        assertEquals(List.of(new Side.Vote(0, BLOCK_BYTES, false, List.of())), node(PRIMARY).verify(0, true).votes());
+        assertStored(0, 1, 0);
+        assertThrows(IOException.class, () -> node(PRIMARY).repair(0, "a"));
+
+        assertEquals(List.of(PRIMARY), node(PRIMARY).repair(0, SECONDARY).votes().getFirst().minority());
+        assertStored(0, 0, 0);
+    }
+
+    @Slow
+    @Test
+    void the_backfill_leaves_a_difference_to_the_operator_and_a_forced_resync_ends_it() throws Exception {
+        rot(SECONDARY, 0, 1);
+        startPair(SyncMode.NONE);
+        eventually(() -> assertEquals(BLOCK_BYTES, integrity(SECONDARY).uncheckedBytes()));
+        assertStored(0, 0, 1);
+
+        node(PRIMARY).goAlone();
+        await().atMost(Duration.ofMinutes(1)).ignoreExceptions().untilAsserted(() -> node(PRIMARY).resync(true));
+
+        awaitChecksums();
+        assertStored(0, 0, 0);
+    }
+
+    @Slow
+    @Test
+    void a_crash_leaves_only_the_recent_writes_in_doubt() throws Exception {
+        clearInterval = Duration.ofSeconds(2);
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        eventually(() -> assertEquals(3, firstMark(SECONDARY)));
+        write(PRIMARY, 2 * REGION_BYTES, 2);
+        crashAll();
+        rot(SECONDARY, 0, 9);
+
+        startSecondary();
+        node(SECONDARY).failover(FailoverTo.LATEST, true);
+
+        assertThrows(BlockException.class, () -> read(SECONDARY, 0));
+        assertEquals(2, read(SECONDARY, 2 * REGION_BYTES));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(strings = {PRIMARY, SECONDARY})
+    void damage_beside_a_recent_write_is_repaired_after_a_crash_of_both(String damaged) throws Exception {
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        stopPair();
+        startPair(SyncMode.UNSPECIFIED);
+        write(PRIMARY, BLOCK_BYTES, 2);
+        crashAll();
+        rot(damaged, 0, 9);
+
+        startSecondary();
+        startPrimary(SyncMode.FULL);
+
+        assertEquals(1, read(PRIMARY, 0));
+        awaitChecksums();
+        assertStored(0, 1, 1);
+        assertStored(BLOCK_BYTES, 2, 2);
+    }
+
+    @Slow
+    @Test
+    void where_a_change_cannot_be_excluded_equal_copies_are_accepted_and_a_matching_one_wins() throws Exception {
+        startPair(SyncMode.NONE);
+        for (int block = 0; block < 4; block++) {
+            write(PRIMARY, block * BLOCK_BYTES, 1);
+        }
+        stopPair();
+        for (String host : List.of(PRIMARY, SECONDARY)) {
+            Files.delete(StateFile.checksumMarks(state(host)));
+            rot(host, 0, 2);
+        }
+        rot(PRIMARY, BLOCK_BYTES, 9);
+        rot(PRIMARY, 2 * BLOCK_BYTES, 9);
+        rot(SECONDARY, 3 * BLOCK_BYTES, 9);
+
+        startPair(SyncMode.UNSPECIFIED);
+
+        assertEquals(2, read(PRIMARY, 0));
+        assertEquals(1, read(PRIMARY, BLOCK_BYTES));
+        awaitChecksums();
+        assertStored(2 * BLOCK_BYTES, 1, 1);
+        assertStored(3 * BLOCK_BYTES, 1, 1);
+    }
+
+    @Slow
+    @Test
+    void a_change_after_a_crash_stays_once_the_node_has_served_it_alone() throws Exception {
+        startPair(SyncMode.NONE);
+        node(PRIMARY).goAlone();
+        stopPair();
+        startPrimary(SyncMode.UNSPECIFIED);
+        crashAll();
+        rot(PRIMARY, 0, 2);
+        Files.setLastModifiedTime(disk(PRIMARY), FileTime.from(Instant.now().plusSeconds(5)));
+
+        startPrimary(SyncMode.UNSPECIFIED);
+        assertEquals(2, read(PRIMARY, 0));
+        startSecondary();
+        node(PRIMARY).resync(false);
+
+        eventually(() -> assertEquals(BLOCK_BYTES, integrity(PRIMARY).uncheckedBytes()));
+        assertEquals(2, read(PRIMARY, 0));
+        assertStored(0, 2, 0);
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_rollback_loses_only_the_block_whose_before_image_was_damaged(boolean restarts) throws Exception {
+        mode = Mode.COLO;
+        startPair(SyncMode.NONE);
+        for (int block = 0; block < 3; block++) {
+            write(PRIMARY, block * BLOCK_BYTES, 1);
+        }
+        long _ = node(PRIMARY).checkpoint();
+        rot(SECONDARY, 2 * BLOCK_BYTES, 9);
+        assertEquals(1, read(SECONDARY, 2 * BLOCK_BYTES));
+        write(SECONDARY, REGION_BYTES, 3);
+        // The primary's write would otherwise race with the request for its old block.
+        rot(PRIMARY, 0, 9);
+        rot(SECONDARY, 0, 9);
+        write(PRIMARY, 0, 2);
+        write(PRIMARY, BLOCK_BYTES, 2);
+        assertEquals(State.RUNNING, node(PRIMARY).status().state());
+        if (restarts) {
+            crashAll();
+            startSecondary();
+        }
+
+        rollBack();
+        crashAll();
+        startSecondary();
+
+        assertThrows(BlockException.class, () -> read(SECONDARY, 0));
+        assertEquals(1, read(SECONDARY, BLOCK_BYTES));
+        assertEquals(3, read(SECONDARY, REGION_BYTES));
+        assertEquals(BLOCK_BYTES, integrity(SECONDARY).lostBytes());
+    }
+
+    @Slow
+    @Test
+    void a_rollback_does_not_undo_a_repair() throws Exception {
+        mode = Mode.COLO;
+        rot(PRIMARY, 0, 1);
+        rot(SECONDARY, 0, 9);
+        startPair(SyncMode.NONE);
+        Side.Verified _ = node(PRIMARY).repair(0, PRIMARY);
+
+        rollBack();
+
+        assertEquals(1, read(SECONDARY, 0));
+    }
+
+    private void rollBack() throws Exception {
+        node(SECONDARY).failover(FailoverTo.CHECKPOINT, true);
+        eventually(() -> assertEquals(State.DEGRADED, node(SECONDARY).status().state()));
+    }
+
+    private void startPair(SyncMode sync) throws Exception {
+        startSecondary();
+        startPrimary(sync);
+        eventually(() -> assertEquals(State.RUNNING, node(PRIMARY).status().state()));
+    }
+
+    private void startPrimary(SyncMode sync) throws Exception {
+        nodes.put(PRIMARY, ReplicaNode.start(options(PRIMARY).role(Role.PRIMARY).sync(sync)
+                .peer(socket("target"), socket(SECONDARY + ".monitor")).build()));
+    }
+
+    private void startSecondary() throws Exception {
+        NodeOptions.Builder options = options(SECONDARY).role(Role.SECONDARY).listen(socket("target"));
+        if (mode != Mode.SYNC) {
+            options.buffers(new Buffers.Durable(directory.resolve("buffers")));
+        }
+        nodes.put(SECONDARY, ReplicaNode.start(options.build()));
+    }
+
+    private NodeOptions.Builder options(String host) {
+        return NodeOptions.builder("vm1", Disks.lone(disk(host), "raw")).mode(mode).state(state(host))
+                .export(socket(host + ".guest")).monitor(socket(host + ".monitor"))
+                .clearInterval(clearInterval).heartbeatTimeout(Duration.ofSeconds(30));
+    }
+
+    private void stopPair() throws IOException {
+        node(PRIMARY).close();
+        node(SECONDARY).close();
+        nodes.clear();
+    }
+
+    private void awaitChecksums() {
+        for (String host : nodes.keySet()) {
+            eventually(() -> assertEquals(0, integrity(host).uncheckedBytes()));
+        }
+    }
+
+    private static void eventually(ThrowingRunnable assertion) {
+        await().atMost(Duration.ofMinutes(1)).untilAsserted(assertion);
+    }
+
+    private long firstMark(String host) throws IOException {
+        Path copy = Files.copy(StateFile.checksumMarks(state(host)), directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
+        try (WriteIntentFile marks = WriteIntentFile.open(copy, SIZE)) {
+            return marks.nextMarked(0);
+        }
+    }
+
+    private void write(String host, int offset, int value) throws BlockException {
+        try (RemoteDevice client = open(host)) {
+            client.write(offset, ByteBuffer.allocate(BLOCK_BYTES).put(0, (byte) value), WriteFlag.NONE);
+            client.flush();
+        }
+    }
+
+    private int read(String host, int offset) throws BlockException {
+        try (RemoteDevice client = open(host)) {
+            ByteBuffer sector = ByteBuffer.allocate(512);
+            client.read(offset, sector);
+            return sector.get(0);
+        }
+    }
+
+    private void rot(String host, int offset, int value) throws IOException {
+        FileTime modified = Files.getLastModifiedTime(disk(host));
+        try (var file = new RandomAccessFile(disk(host).toFile(), "rw")) {
+            file.seek(offset);
+            file.write(value);
+        }
+        Files.setLastModifiedTime(disk(host), modified);
+    }
+
+    private void assertStored(int offset, int onPrimary, int onSecondary) throws IOException {
+        assertEquals(List.of(onPrimary, onSecondary), List.of(stored(PRIMARY, offset), stored(SECONDARY, offset)));
+    }
+
+    private int stored(String host, int offset) throws IOException {
+        return Files.readAllBytes(disk(host))[offset];
+    }
+
+    private RemoteDevice open(String host) throws BlockException {
+        return RemoteDevice.open(RemoteOptions.of(node(host).guestExports().getFirst()));
+    }
+
+    private Integrity integrity(String host) {
+        return node(host).integrity().orElseThrow();
+    }
+
+    private ReplicaNode node(String host) {
+        return Objects.requireNonNull(nodes.get(host));
+    }
+
+    private Path disk(String host) {
+        return directory.resolve(host + ".raw");
+    }
+
+    private Path state(String host) {
+        return directory.resolve(host + ".state");
+    }
+
+    private Address socket(String name) {
+        return new Address.Unix(directory.resolve(name));
+    }
+}
