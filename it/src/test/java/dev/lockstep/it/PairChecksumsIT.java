@@ -6,7 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
-import dev.lockstep.block.Peer;
+
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
