@@ -51,6 +51,11 @@ public final class BlockEvidence {
         return ledger.has(Entry.UNDECIDED, number) ? Check.DISPUTED : Check.CHECKED;
     }
 
+    /// Whether the block at an offset lacks a checksum, and is not merely unsettled. It does not block.
+    public boolean isUnchecked(long offset) {
+        return ledger.has(Entry.UNCHECKED, offset / BLOCK_BYTES);
+    }
+
     /// Whether a range has a block whose reads accept a mismatch. It does not block.
     public boolean hasUnverified(long offset, long length) {
         long first = offset / BLOCK_BYTES;

@@ -58,7 +58,8 @@ final class CheckedBlocks {
         return data.slice(start, Math.min(BLOCK_BYTES, data.limit() - start));
     }
 
-    /// Reads without a lock. Returns false if the result needs a closer look, as after a concurrent write.
+    /// Reads without a lock. Returns false if the result needs a closer look, as after a concurrent write. A read
+    /// that may not block also declines an unsettled mismatch, which its caller may compare with another replica.
     boolean tryRead(long offset, ByteBuffer data, boolean mayBlock) throws BlockException {
         long first = offset / BLOCK_BYTES;
         int count = Math.ceilDiv(data.remaining(), BLOCK_BYTES);
@@ -69,7 +70,8 @@ final class CheckedBlocks {
         int[] stored = checksums.read(first, count, mayBlock);
         for (int index = 0; stored != null && index < count; index++) {
             if (!ChecksumFile.matches(stored[index], data, data.position() + index * BLOCK_BYTES)
-                    && ledger.judge(first + index, false) == BlockState.BAD) {
+                    && (ledger.judge(first + index, false) == BlockState.BAD
+                            || !(mayBlock || ledger.has(Entry.UNCHECKED, first + index)))) {
                 return false;
             }
         }
@@ -133,9 +135,7 @@ final class CheckedBlocks {
         long offset = block * BLOCK_BYTES;
         ByteBuffer data = CopyBuffers.take().limit((int) Math.min(BLOCK_BYTES, image.size() - offset));
         try {
-            return isReadable(offset, data)
-                    ? OptionalInt.of(ChecksumFile.checksum(data, 0))
-                    : OptionalInt.empty();
+            return isReadable(offset, data) ? OptionalInt.of(ChecksumFile.checksum(data, 0)) : OptionalInt.empty();
         } finally {
             CopyBuffers.giveBack(data);
         }

@@ -337,6 +337,11 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         }
     }
 
+    /// Makes the unsettled blocks unchecked, so that their checksums no longer count against them. It does not block.
+    public void uncheckUnsettled() {
+        ledger.runs(Entry.UNSETTLED).forEach(run -> ledger.add(Entry.UNCHECKED, run.first(), run.end()));
+    }
+
     /// Sets whether [#unchecked] and [#adopt] include the unsettled blocks, because no resync compares all of them.
     public void setSettlesByComparison(boolean settlesByComparison) {
         this.settlesByComparison = settlesByComparison;

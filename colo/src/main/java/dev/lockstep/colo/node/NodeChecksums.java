@@ -18,6 +18,9 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.machine.DiskIdentity;
 import dev.lockstep.colo.machine.Enrolment;
+import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.store.ChecksumVersion;
 import dev.lockstep.colo.store.StateFile;
 import java.io.Closeable;
@@ -67,6 +70,9 @@ final class NodeChecksums implements AutoCloseable {
 
     /// Whether the image may have been changed after a crash, and has not been in sync since.
     volatile boolean mayBeTampered;
+
+    /// Whether a pair's disk may have been changed before the start, and the node has neither served nor been in sync.
+    private volatile boolean isUnconfirmed;
 
     private volatile boolean abandoned;
     private volatile boolean failing;
@@ -128,6 +134,26 @@ final class NodeChecksums implements AutoCloseable {
         } else if (current != null) {
             current.device.useMarks(marks);
         }
+    }
+
+    /// Receives each state of the node. It does not block.
+    void installed(ReplicaState node) {
+        if (node.inSync()) {
+            mayBeTampered = false;
+        }
+        if (node.state() == State.RUNNING) {
+            isUnconfirmed = false;
+        } else if (isUnconfirmed && servesWithoutWitness(node)) {
+            // The peer must not undo a change that clients may have read.
+            isUnconfirmed = false;
+            device().ifPresent(ChecksumDevice::uncheckUnsettled);
+        }
+    }
+
+    private static boolean servesWithoutWitness(ReplicaState node) {
+        return node.role() == Role.PRIMARY
+                && node.state() != State.WAITING
+                && node.session().filter(node::mayRepairFrom).isEmpty();
     }
 
     /// Clears those marks of a pair that are no longer needed.
@@ -193,6 +219,7 @@ final class NodeChecksums implements AutoCloseable {
                 }
             } else if (own != null && mayHaveChanged(own)) {
                 device.unsettle();
+                isUnconfirmed = true;
             }
             device.setLabel(stateFile.sequence());
             device.sync();

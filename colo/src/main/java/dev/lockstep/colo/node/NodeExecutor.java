@@ -274,9 +274,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void installed(ReplicaState node) {
-        if (node.inSync()) {
-            checksums.mayBeTampered = false;
-        }
+        checksums.installed(node);
         watch.setHasSuccessor(node.hasSuccessor());
         watch.setMayBeFull(node.membership().isPresent());
         if (!rebuilding) {

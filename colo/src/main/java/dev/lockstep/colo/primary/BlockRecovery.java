@@ -35,7 +35,10 @@ final class BlockRecovery {
 
     /// Whether the primary has an undecided block in a range. It does not block.
     boolean hasUndecided(long offset, long length) {
-        return local.checksums().filter(it -> it.isUndecided(offset, length)).isPresent();
+        return !local.replacesPeer()
+                && local.checksums()
+                        .filter(it -> it.isUndecided(offset, length))
+                        .isPresent();
     }
 
     /// Returns the bytes of a range, counted from its start, that are undecided on both disks. Neither has received a
@@ -117,7 +120,8 @@ final class BlockRecovery {
     boolean needsVerdict(long offset, long length) {
         return local.checksums()
                 .filter(it -> local.comparison.isRunning()
-                        || (it.evidence().hasUnverified(offset, length) && !witnesses(it, offset, length).isEmpty()))
+                        || (it.evidence().hasUnverified(offset, length)
+                                && !witnesses(it, offset, length).isEmpty()))
                 .isPresent();
     }
 
@@ -130,7 +134,8 @@ final class BlockRecovery {
                 .toList();
     }
 
-    /// Replaces the differing blocks in which the primary is wrong, in the buffer and on all disks. The caller's lock is
+    /// Replaces the differing blocks in which the primary is wrong, in the buffer and on all disks. The caller's lock
+    /// is
     /// exclusive.
     ///
     /// @return the blocks, counted from the offset, in which nothing decides between the primary and a peer in sync
@@ -161,7 +166,8 @@ final class BlockRecovery {
                     disputed.set(block);
                 } else if (verdict.wrong().contains(0)) {
                     List<AttachedPeer> holders = copies.holders(verdict);
-                    boolean restores = serves && (own == Check.UNSETTLED || holders.stream().anyMatch(it -> it.inSync));
+                    boolean restores = serves
+                            && (own == Check.UNSETTLED || holders.stream().anyMatch(it -> it.inSync));
                     rewrites.add(block, copies.copy(verdict.right()).block(block), restores, holders);
                 }
             }

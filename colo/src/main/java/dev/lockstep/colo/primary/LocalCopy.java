@@ -41,6 +41,7 @@ final class LocalCopy {
     private final OutOfSyncTracker outOfSync;
     private final Supplier<List<AttachedPeer>> peers;
     private final PairListener listener;
+    private final UnsettledReads unsettled;
 
     LocalCopy(LocalDisk disk, Supplier<List<AttachedPeer>> peers, PairListener listener) {
         this.gate = disk.gate();
@@ -50,6 +51,7 @@ final class LocalCopy {
         this.checksums = disk.checksums();
         this.peers = peers;
         this.listener = listener;
+        unsettled = new UnsettledReads(this, outOfSync);
     }
 
     /// Returns the filter on the image; empty if the disk has no checksums.
@@ -57,8 +59,23 @@ final class LocalCopy {
         return checksums.get();
     }
 
+    boolean isPair() {
+        return outOfSync.isPair();
+    }
+
+    /// Whether a pair's peer is to receive the whole disk, because nothing is known about its data.
+    boolean replacesPeer() {
+        return isPair() && outOfSync.tracking().needsChecksums();
+    }
+
+    /// Reads a range, or returns false if that would block.
+    boolean readNow(long offset, ByteBuffer target) throws BlockException {
+        return !unsettled.awaitsResync(offset, target.remaining()) && gate.readNow(offset, target);
+    }
+
     /// Reads a range that the caller has not locked in [OutOfSyncTracker#ranges].
     void read(long offset, ByteBuffer target) throws BlockException {
+        unsettled.correct(offset, target.remaining());
         BlockException error = tryRead(offset, target);
         if (error == null) {
             return;
@@ -121,7 +138,9 @@ final class LocalCopy {
         BitSet bad = new BitSet();
         for (int block = 0; block * UNIT_BYTES < data.limit(); block++) {
             long at = offset + (long) block * UNIT_BYTES;
-            bad.set(block, !BadBlock.isCauseOf(error) || isBad(at) || tryRead(at, RangeCopies.block(data, block)) != null);
+            bad.set(
+                    block,
+                    !BadBlock.isCauseOf(error) || isBad(at) || tryRead(at, RangeCopies.block(data, block)) != null);
         }
         for (int from = bad.nextSetBit(0), to; from >= 0; from = bad.nextSetBit(to)) {
             to = bad.nextClearBit(from);
@@ -165,7 +184,8 @@ final class LocalCopy {
         if (!run.restores()) {
             mark(run.offset(), length);
             BlockException cause = new BlockException(
-                    Kind.GONE, "the primary has repaired a range from " + run.holders().getFirst().member);
+                    Kind.GONE,
+                    "the primary has repaired a range from " + run.holders().getFirst().member);
             PairListener.Failure failure = new PairListener.Failure(Operation.READ, run.offset(), length, cause);
             peersWithout(run).forEach(peer -> peer.lose(failure, listener));
         }
@@ -203,7 +223,7 @@ final class LocalCopy {
             for (long edge : new long[] {offset, offset + length}) {
                 if (edge % UNIT_BYTES != 0
                         && edge < gate.size()
-                        && !gate.readNow(edge, probe.clear().limit(1))) {
+                        && !readNow(edge, probe.clear().limit(1))) {
                     read(edge, probe);
                 }
             }

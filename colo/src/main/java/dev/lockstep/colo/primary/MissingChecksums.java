@@ -34,7 +34,9 @@ final class MissingChecksums {
         missing.hasAllMembers = members.size() == memberCount;
         if (0 <= offset && offset < pair.size()) {
             for (BlockDevice member : members) {
-                missing.firstUnchecked.put(member, ScrubDevice.nextUnchecked(member, offset));
+                long next = ScrubDevice.nextUnchecked(member, offset);
+                missing.firstUnchecked.put(
+                        member, next < pair.size() ? Math.max(offset, next - next % BLOCK_BYTES) : next);
             }
         }
         return missing;

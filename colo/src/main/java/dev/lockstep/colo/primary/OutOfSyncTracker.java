@@ -93,6 +93,10 @@ public final class OutOfSyncTracker implements MarkedBytes, AutoCloseable {
         }
     }
 
+    boolean isPair() {
+        return tracking instanceof PairTracking;
+    }
+
     /// Returns the tracking of the present protocol.
     Tracking tracking() {
         return tracking;

@@ -133,7 +133,7 @@ public final class PairDevice implements BlockDevice, Abortable {
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
         noteGuestRequest();
         try (var range = unacknowledged.tryShared(offset, target.remaining())) {
-            return range != null && local.readNow(offset, target);
+            return range != null && localCopy.readNow(offset, target);
         }
     }
 

@@ -252,7 +252,7 @@ final class PeerSessions {
             };
         } catch (BlockException e) {
             LOG.debug("the copy of {} is compared through its page cache: {}", peer.member, reason(e));
-            return pair.outOfSync().tracking().rules().marksOnSecondary() ? openChecksums(peer) : () -> {};
+            return pair.outOfSync().isPair() ? () -> {} : openChecksums(peer);
         }
     }
 

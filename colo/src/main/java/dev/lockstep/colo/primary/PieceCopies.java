@@ -72,13 +72,18 @@ final class PieceCopies {
             BlockDevice scrub = scrub(copy);
             undecided.add(scrub == null ? new BitSet() : ScrubDevice.undecided(scrub, offset, length));
         }
+        PairEvidence pair =
+                local.isPair() && peers.size() == 1 ? new PairEvidence(local, peers.getFirst(), this) : null;
         List<BlockVerdict> verdicts = new ArrayList<>();
         for (int block = 0; block < blocks(); block++) {
             List<BlockCopy> copies = new ArrayList<>();
             for (int copy = 0; copy < digests.size(); copy++) {
                 copies.add(evidence(copy, block, undecided.get(copy).get(block)));
             }
-            verdicts.add(BlockVerdict.of(copies, voters, preferred));
+            verdicts.add(
+                    pair == null
+                            ? BlockVerdict.of(copies, voters, preferred)
+                            : pair.verdict(block, copies, voters, preferred));
         }
         return verdicts;
     }

@@ -25,6 +25,7 @@ import java.util.function.Supplier;
 ///
 /// - A read of the first third reads the drive with direct I/O, and returns a [BlockDigest] for each block.
 /// - A read of one entry of the second third returns the offset of the next range that awaits stored checksums.
+///   The node of a pair includes unsettled ranges, and adds 1 to the offset of those.
 /// - A read of the last third returns 1 for each block that is undecided, and otherwise 0.
 /// - A write of an offset and a length computes the missing checksums of that range. A flush makes them durable.
 /// - The same write at position 16 counts the range as repaired, after a vote against this node.
@@ -159,13 +160,23 @@ public final class ScrubDevice implements BlockDevice {
                 target.putLong(stored != null && stored.isUndecided(at, 1) ? 1 : 0);
             }
         } else if (part == 1) {
-            target.putLong(unchecked(from, disk.size()).stream()
-                    .mapToLong(Extent::offset)
-                    .min()
-                    .orElse(disk.size()));
+            target.putLong(nextUnchecked(from));
         } else {
             PageCache.bypassing(() -> digest(from, Math.min(disk.size(), from + length), target));
         }
+    }
+
+    private long nextUnchecked(long from) {
+        return unchecked(from, disk.size()).stream()
+                .mapToLong(it -> Math.max(from, it.offset()))
+                .map(next -> checksums
+                                .get()
+                                .filter(it -> it.evidence().isUnchecked(next))
+                                .isPresent()
+                        ? next
+                        : next + 1)
+                .findFirst()
+                .orElse(disk.size());
     }
 
     private void digest(long from, long end, ByteBuffer digests) throws BlockException {

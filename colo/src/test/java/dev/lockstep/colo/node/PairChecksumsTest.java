@@ -12,15 +12,16 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.Integrity;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.Disks;
-import dev.lockstep.colo.Side;
-import dev.lockstep.nbd.Address;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
+import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -44,7 +45,8 @@ import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/// Tests the checksums of a pair with fixed roles, whose secondary cannot connect to its primary. A block's value is its
+/// Tests the checksums of a pair with fixed roles, whose secondary cannot connect to its primary. A block's value is
+/// its
 /// first byte.
 class PairChecksumsTest {
     private static final int SIZE = 3 * REGION_BYTES;
@@ -91,7 +93,9 @@ class PairChecksumsTest {
 
         eventually(() -> assertEquals(-1, Files.mismatch(disk(PRIMARY), disk(SECONDARY))));
         assertEquals(2, stored(SECONDARY, BLOCK_BYTES));
-        assertEquals(1, node(PRIMARY).status().toJson().at("/integrity/repairedBlocks").asInt());
+        assertEquals(
+                1,
+                node(PRIMARY).status().toJson().at("/integrity/repairedBlocks").asInt());
     }
 
     /// The empty image has checksums at once, but they show nothing about the other one.
@@ -100,11 +104,15 @@ class PairChecksumsTest {
         rot(PRIMARY, 0, 1);
         startPair(SyncMode.NONE);
 
-        assertEquals(List.of(new Side.Vote(0, BLOCK_BYTES, false, List.of())), node(PRIMARY).verify(0, true).votes());
+        assertEquals(
+                List.of(new Side.Vote(0, BLOCK_BYTES, false, List.of())),
+                node(PRIMARY).verify(0, true).votes());
         assertStored(0, 1, 0);
         assertThrows(IOException.class, () -> node(PRIMARY).repair(0, "a"));
 
-        assertEquals(List.of(PRIMARY), node(PRIMARY).repair(0, SECONDARY).votes().getFirst().minority());
+        assertEquals(
+                List.of(PRIMARY),
+                node(PRIMARY).repair(0, SECONDARY).votes().getFirst().minority());
         assertStored(0, 0, 0);
     }
 
@@ -117,7 +125,9 @@ class PairChecksumsTest {
         assertStored(0, 0, 1);
 
         node(PRIMARY).goAlone();
-        await().atMost(Duration.ofMinutes(1)).ignoreExceptions().untilAsserted(() -> node(PRIMARY).resync(true));
+        await().atMost(Duration.ofMinutes(1))
+                .ignoreExceptions()
+                .untilAsserted(() -> node(PRIMARY).resync(true));
 
         awaitChecksums();
         assertStored(0, 0, 0);
@@ -191,21 +201,24 @@ class PairChecksumsTest {
     @Test
     void a_change_after_a_crash_stays_once_the_node_has_served_it_alone() throws Exception {
         startPair(SyncMode.NONE);
-        node(PRIMARY).goAlone();
-        stopPair();
-        startPrimary(SyncMode.UNSPECIFIED);
         crashAll();
-        rot(PRIMARY, 0, 2);
-        Files.setLastModifiedTime(disk(PRIMARY), FileTime.from(Instant.now().plusSeconds(5)));
+        rot(SECONDARY, 0, 2);
+        Files.setLastModifiedTime(disk(SECONDARY), FileTime.from(Instant.now().plusSeconds(5)));
 
-        startPrimary(SyncMode.UNSPECIFIED);
-        assertEquals(2, read(PRIMARY, 0));
         startSecondary();
-        node(PRIMARY).resync(false);
+        node(SECONDARY).failover(FailoverTo.LATEST, true);
+        assertEquals(2, read(SECONDARY, 0));
+        nodes.put(
+                PRIMARY,
+                ReplicaNode.start(options(PRIMARY)
+                        .role(Role.SECONDARY)
+                        .listen(socket("back"))
+                        .build()));
+        node(SECONDARY).resync(new NbdUri(socket("back"), "vm1"), socket(PRIMARY + ".monitor"), false);
 
-        eventually(() -> assertEquals(BLOCK_BYTES, integrity(PRIMARY).uncheckedBytes()));
-        assertEquals(2, read(PRIMARY, 0));
-        assertStored(0, 2, 0);
+        eventually(() -> assertEquals(BLOCK_BYTES, integrity(SECONDARY).uncheckedBytes()));
+        assertEquals(2, read(SECONDARY, 0));
+        assertStored(0, 0, 2);
     }
 
     @Slow
@@ -268,8 +281,13 @@ class PairChecksumsTest {
     }
 
     private void startPrimary(SyncMode sync) throws Exception {
-        nodes.put(PRIMARY, ReplicaNode.start(options(PRIMARY).role(Role.PRIMARY).sync(sync)
-                .peer(socket("target"), socket(SECONDARY + ".monitor")).build()));
+        nodes.put(
+                PRIMARY,
+                ReplicaNode.start(options(PRIMARY)
+                        .role(Role.PRIMARY)
+                        .sync(sync)
+                        .peer(socket("target"), socket(SECONDARY + ".monitor"))
+                        .build()));
     }
 
     private void startSecondary() throws Exception {
@@ -281,9 +299,13 @@ class PairChecksumsTest {
     }
 
     private NodeOptions.Builder options(String host) {
-        return NodeOptions.builder("vm1", Disks.lone(disk(host), "raw")).mode(mode).state(state(host))
-                .export(socket(host + ".guest")).monitor(socket(host + ".monitor"))
-                .clearInterval(clearInterval).heartbeatTimeout(Duration.ofSeconds(30));
+        return NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
+                .mode(mode)
+                .state(state(host))
+                .export(socket(host + ".guest"))
+                .monitor(socket(host + ".monitor"))
+                .clearInterval(clearInterval)
+                .heartbeatTimeout(Duration.ofSeconds(30));
     }
 
     private void stopPair() throws IOException {
@@ -303,7 +325,8 @@ class PairChecksumsTest {
     }
 
     private long firstMark(String host) throws IOException {
-        Path copy = Files.copy(StateFile.checksumMarks(state(host)), directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
+        Path copy = Files.copy(
+                StateFile.checksumMarks(state(host)), directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
         try (WriteIntentFile marks = WriteIntentFile.open(copy, SIZE)) {
             return marks.nextMarked(0);
         }

@@ -78,7 +78,8 @@ final class CrashRecovery {
                 && t.silentNanos() > peer.details().orElseThrow().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
     }
 
-    private static boolean mayLackWritesOf(PairTransition t, Message.Known peer) {
+    /// Whether this node has crashed as the primary, and has acknowledged nothing without the peer.
+    static boolean mayLackWritesOf(PairTransition t, Message.Known peer) {
         return t.sharesHistory()
                 && t.record().role() == Role.PRIMARY
                 && t.record().open()

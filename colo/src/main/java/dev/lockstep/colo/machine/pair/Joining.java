@@ -95,7 +95,10 @@ final class Joining {
                 : nextIdentity(t, decision, plan.sync(), known);
         Message.Join join = new Message.Join(plan.session(), known.incarnation(), t.node.record, sync, force, identity);
         Optional<Nonce> lastSynced = t.node.lastSynced.filter(_ -> !plan.force() && differsOnlyInBitmap(t, known));
-        boolean copiesBack = (plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME)
+        boolean starts = plan.purpose() == Purpose.START || plan.purpose() == Purpose.RESUME;
+        t.node.recoverySession = Optional.of(plan.session())
+                .filter(_ -> starts && lastSynced.isPresent() && CrashRecovery.mayLackWritesOf(t, known));
+        boolean copiesBack = starts
                 && sync == SyncMode.FULL
                 && (lastSynced.isPresent() || (t.node.tampered && t.node.knowsDisk() && !force))
                 && CrashRecovery.copiesBack(t, known);

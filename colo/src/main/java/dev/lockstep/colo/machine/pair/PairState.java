@@ -72,6 +72,9 @@ public final class PairState extends NodeState {
     /// Whether another program may have changed the disk after a crash, and no session has begun since.
     boolean tampered;
 
+    /// Primary: the session after its crash whose secondary has every flushed write, although it needs a resync.
+    Optional<Nonce> recoverySession = Optional.empty();
+
     public PairState(Settings settings, Nonce incarnation, Role role, State state, StoredState stored, long nanos) {
         super(settings, incarnation, role, state, stored, nanos);
         id = stored.id().orElse(incarnation);
@@ -145,6 +148,11 @@ public final class PairState extends NodeState {
     @Override
     public boolean isInSync(Nonce session) {
         return state == State.RUNNING && peer.session.equals(Optional.of(session));
+    }
+
+    @Override
+    public boolean mayRepairFrom(Nonce session) {
+        return isInSync(session) || (state == State.SYNCING && recoverySession.equals(Optional.of(session)));
     }
 
     /// A pair's resync does not compare the regions that its checksums doubt. The verification that follows it does.
