@@ -211,6 +211,15 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         return checksums;
     }
 
+    BlockExchange blockExchange() {
+        return upkeep.exchange();
+    }
+
+    @Override
+    public void supplyBlocks() {
+        blockExchange().answerRelayedRequests();
+    }
+
     DiskDamage damage() {
         return damage;
     }
@@ -266,9 +275,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
 
     @Override
     public void installed(ReplicaState node) {
-        if (node.inSync()) {
-            checksums.mayBeTampered = false;
-        }
+        checksums.installed(node);
         watch.setHasSuccessor(node.hasSuccessor());
         watch.setMayBeFull(node.membership().isPresent());
         if (!rebuilding) {
