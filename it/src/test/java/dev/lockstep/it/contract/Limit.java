@@ -11,6 +11,12 @@ import java.util.stream.Stream;
 /// The cells that cannot hold, and the clauses that they may breach. All other clauses still apply to them.
 /// `docs/guarantees.md` has each under its title, with the remedy.
 enum Limit {
+/// A write needs the minimum of copies, and a role change needs the state of the nodes that remain.
+NO_SPACE("A host has no space while another one is away", Clause.NO_ERROR, Clause.UNATTENDED),
+
+/// A write to the newest segment leaves no trace elsewhere.
+OLDER_JOURNAL("A journal loses its newest entries", Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
+
     /// The peer is down, or outdated, when the damage strikes. No second copy has every write.
     ONLY_COPY("The only current copy is damaged", Clause.NO_ERROR, Clause.UNATTENDED),
 
@@ -36,7 +42,9 @@ enum Limit {
 
     private boolean covers(Cell cell) {
         return switch (this) {
-            case ONLY_COPY -> cell.kind().copies == 2 && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER) && cell.has(Damage.NO_SPACE);
+            case NO_SPACE -> cell.has(Damage.NO_SPACE) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER);
+case OLDER_JOURNAL -> false;
+case ONLY_COPY -> cell.kind().copies == 2 && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC) && cell.has(Damage.OLDER) && cell.has(Part.DATA, Part.CHECKSUMS);
             case MANUAL_FAILOVER -> cell.kind().isPair() && (cell.has(Part.STATE, Damage.NO_SPACE) || (cell.has(Part.DATA) && cell.has(Damage.DELETED, Damage.OLDER)));
 case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && cell.has(Operation.REVERT, Operation.READ);
         };

@@ -26,6 +26,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Random;
+import java.util.SequencedMap;
 import java.util.Set;
 import java.util.concurrent.Callable;
 
@@ -51,7 +52,8 @@ final class Scenario implements Redundancy.Judge, Closeable {
 private boolean isCreated;
     private final Random random;
     private final Redundancy disk;
-    private final Map<Nonce, byte[]> snapshots = new LinkedHashMap<>();
+    /// The two newest snapshots.
+private final SequencedMap<Nonce, byte[]> snapshots = new LinkedHashMap<>();
     private byte[] content = new byte[SIZE];
     private byte[] checkpoint = content;
     private final Injury injury;
@@ -75,6 +77,7 @@ injury = new Injury(cell, disk.host(cell.victim()), disk.files(cell.part()), ran
         prepare();
         operate();
         checkReads();
+checkSnapshots();
         write(LATER + BLOCK, BLOCK, WriteFlag.DURABLE);
         checkGoodCopy();
         repair();
@@ -106,7 +109,7 @@ injury.close();
             });
         }
         write(0, SIZE, WriteFlag.DURABLE);
-        if (cell.kind().hasMembers() && (snapshots.isEmpty() || cell.has(Part.DATA))) {
+        if (cell.kind().hasMembers() && (snapshots.isEmpty() || (cell.has(Part.DATA) && random.nextBoolean()))) {
             snapshot();
         }
         if (cell.has(Part.DATA) || (cell.has(Part.JOURNAL) && cell.kind().hasMembers())) {
@@ -213,12 +216,15 @@ injury.remember();
 
     private void snapshot() throws Exception {
         command(() -> snapshots.put(nodes().snapshot(), content.clone()));
+if (snapshots.size() > 2) {
+snapshots.pollFirstEntry();
+}
     }
 
     private void revert() throws Exception {
         snapshot();
         write(DAMAGED, BLOCK, WriteFlag.DURABLE);
-        for (Map.Entry<Nonce, byte[]> snapshot : List.copyOf(snapshots.entrySet()).reversed().subList(0, 2)) {
+        for (Map.Entry<Nonce, byte[]> snapshot : List.copyOf(snapshots.entrySet()).reversed()) {
             command(() -> nodes().revert(snapshot.getKey()));
             content = snapshot.getValue().clone();
             checkReads();
@@ -324,7 +330,10 @@ injury.remember();
                 restoreBackup();
             }
         });
-        for (Nonce id : snapshots.keySet()) {
+        }
+
+private void checkSnapshots() {
+for (Nonce id : snapshots.keySet()) {
             if (checkSnapshot(id) == 0) {
                 breach(Clause.REVERTIBLE, "no member can read the snapshot");
             }
