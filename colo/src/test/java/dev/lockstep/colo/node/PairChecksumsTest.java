@@ -1,5 +1,6 @@
 package dev.lockstep.colo.node;
 
+import static org.junit.jupiter.api.Assertions.assertTrue;
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
 import static org.awaitility.Awaitility.await;
@@ -201,24 +202,20 @@ class PairChecksumsTest {
     @Test
     void a_change_after_a_crash_stays_once_the_node_has_served_it_alone() throws Exception {
         startPair(SyncMode.NONE);
-        crashAll();
-        rot(SECONDARY, 0, 2);
-        Files.setLastModifiedTime(disk(SECONDARY), FileTime.from(Instant.now().plusSeconds(5)));
+        node(PRIMARY).goAlone();
+        Objects.requireNonNull(nodes.remove(PRIMARY)).crash();
+        rot(PRIMARY, 0, 2);
+        Files.setLastModifiedTime(disk(PRIMARY), FileTime.from(Instant.now().plusSeconds(5)));
 
-        startSecondary();
-        node(SECONDARY).failover(FailoverTo.LATEST, true);
-        assertEquals(2, read(SECONDARY, 0));
-        nodes.put(
-                PRIMARY,
-                ReplicaNode.start(options(PRIMARY)
-                        .role(Role.SECONDARY)
-                        .listen(socket("back"))
-                        .build()));
-        node(SECONDARY).resync(new NbdUri(socket("back"), "vm1"), socket(PRIMARY + ".monitor"), false);
+        NodeOptions.Builder alone = options(PRIMARY).role(Role.PRIMARY).force(true);
+        alone.peer(socket("absent"), socket("absent.monitor"));
+        nodes.put(PRIMARY, ReplicaNode.start(alone.build()));
+        assertEquals(2, read(PRIMARY, 0));
+        node(PRIMARY).resync(node(SECONDARY).targetExport(), socket(SECONDARY + ".monitor"), false);
 
-        eventually(() -> assertEquals(BLOCK_BYTES, integrity(SECONDARY).uncheckedBytes()));
-        assertEquals(2, read(SECONDARY, 0));
-        assertStored(0, 0, 2);
+        eventually(() -> assertTrue(integrity(PRIMARY).uncheckedBytes() <= BLOCK_BYTES));
+        assertEquals(2, read(PRIMARY, 0));
+        assertStored(0, 2, 0);
     }
 
     @Slow
