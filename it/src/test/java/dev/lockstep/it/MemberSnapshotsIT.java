@@ -40,6 +40,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Random;
 import java.util.Set;
@@ -190,6 +191,34 @@ final class MemberSnapshotsIT {
         replica(a).crash();
         try (BlockDevice snapshot = replica(b).snapshots().open(id)) {
             assertArrayEquals(snapshots.get(id), DiskModel.read(snapshot, 0, model.length));
+        }
+    }
+
+    @Test
+    void damage_that_a_crash_excuses_stays_out_of_the_snapshots() throws Exception {
+        NodeHost a = hosts.get(0);
+        NodeHost b = hosts.get(1);
+        heartbeatTimeout = Duration.ofSeconds(2);
+        start(a, 2);
+        start(b, 2);
+        replica(a).failover(FailoverTo.LATEST, false);
+        awaitInSync(a, b);
+        until(() -> replica(b).integrity().orElseThrow().uncheckedBytes() == 0);
+        Nonce id = writeAndSnapshot(a);
+        awaitCopies(a, b);
+        Files.writeString(directory.resolve("b.raw"), "rot", StandardOpenOption.WRITE);
+        replica(b).crash();
+        until(() -> b.replica(VOLUME).isEmpty());
+        start(b, 2);
+        try (BlockDevice snapshot = replica(b).snapshots().open(id)) {
+            assertArrayEquals(
+                    Arrays.copyOfRange(Objects.requireNonNull(snapshots.get(id)), BLOCK_BYTES, model.length),
+                    DiskModel.read(snapshot, BLOCK_BYTES, model.length - BLOCK_BYTES));
+            await().atMost(TIMEOUT).ignoreException(BlockException.class).until(() -> {
+                boolean isInSync = replica(b).status().inSync();
+                assertArrayEquals(snapshots.get(id), read(snapshot));
+                return isInSync;
+            });
         }
     }
 

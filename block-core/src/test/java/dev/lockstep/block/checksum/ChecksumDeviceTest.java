@@ -407,6 +407,8 @@ class ChecksumDeviceTest {
         write(0, 1);
         device = open();
         assertEquals(block(1), read(0));
+        settle();
+        assertEquals(SIZE, device.integrity().uncheckedBytes(), "only a comparison may vouch for them");
     }
 
     @Test

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.primary;
 
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -15,9 +16,12 @@ import dev.lockstep.block.checksum.ChecksumCache;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.colo.machine.Acknowledgement;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
 
 /// Tests which copy of a block a primary with checksums chooses.
@@ -138,6 +142,90 @@ class BlockRecoveryTest {
             resync(primary, new Member().crash().join(primary, true));
             assertEquals(third == 1 ? 1 : 9, read(primary::read, LAST));
         }
+    }
+
+    /// Starts a request, and returns when it waits.
+    private static <T> FutureTask<T> startWaiting(Callable<T> request) {
+        FutureTask<T> task = new FutureTask<>(request);
+        Thread thread = Thread.startVirtualThread(task);
+        await().until(() -> thread.getState() == Thread.State.TIMED_WAITING);
+        return task;
+    }
+
+    @Test
+    void a_dropped_write_is_outvoted_on_any_member_although_one_returns_late() throws Exception {
+        for (int dropping = 0; dropping < 2; dropping++) {
+            List<Member> members = List.of(new Member(), new Member(), new Member());
+            members.get(dropping).image.discard(0, SIZE);
+            PairDevice primary = members.getFirst().crash().promote();
+            primary.localCopy.comparison.update(true, true);
+            ResyncIo io = primary.resyncIo(members.get(1).crash().join(primary, true));
+            assertFalse(io.copyZeroes(LAST, BLOCK_BYTES), "the hole may be the dropped write");
+            FutureTask<Long> resync = startWaiting(() -> io.copy(LAST, block(0), false));
+            members.getLast().crash().join(primary, true);
+            primary.localCopy.comparison.update(true, false);
+            assertEquals(BLOCK_BYTES, resync.get());
+            for (Member member : members) {
+                assertEquals(1, read(member.device::read, LAST));
+            }
+        }
+    }
+
+    @Test
+    void a_read_of_a_bad_block_waits_for_a_peer_as_long_as_writes_do() throws Exception {
+        PairDevice primary = new Member().damage(9).promote();
+        primary.permit(Acknowledgement.HOLD);
+        FutureTask<Boolean> failing = startWaiting(() -> BadBlock.tryRead(primary::read, LAST, block(0)));
+        assertEquals(0, read(primary::read, 0));
+        primary.permit(Acknowledgement.LOCAL_ONLY);
+        assertFalse(failing.get());
+
+        primary.permit(Acknowledgement.HOLD);
+        FutureTask<Integer> reading = startWaiting(() -> read(primary::read, LAST));
+        Peers.require(primary, new Member().join(primary, true));
+        assertEquals(1, reading.get());
+    }
+
+    @Test
+    void a_read_does_not_guess_between_two_peers_in_sync() throws BlockException {
+        Member own = new Member();
+        own.device.markLost(LAST, BLOCK_BYTES, _ -> 0);
+        PairDevice primary = own.promote();
+        Member good = unchecked(1);
+        primary.setInSync(unchecked(9).join(primary, true), true);
+        primary.setInSync(good.join(primary, true), true);
+        assertLost(primary);
+        good.device.adopt(0, SIZE);
+        assertEquals(1, read(primary::read, LAST));
+    }
+
+    @Test
+    void a_rebuild_from_an_unchecked_primary_takes_the_checked_copy() throws BlockException {
+        PairDevice primary = unchecked(9).promote();
+        primary.setInSync(new Member().join(primary, true), true);
+        Member rebuilt = new Member().damage(0);
+        resync(primary, rebuilt.join(primary, false));
+        assertEquals(List.of(1, 1), List.of(read(primary::read, LAST), read(rebuilt.device::read, LAST)));
+    }
+
+    @Test
+    void a_rebuilt_copy_of_unverified_data_does_not_win_when_its_source_is_gone() throws BlockException {
+        PairDevice primary = unchecked(9).promote();
+        Member good = unchecked(1);
+        primary.setInSync(good.join(primary, true), true);
+        Member rebuilt = new Member();
+        new ResyncTask(primary, rebuilt.join(primary, false), Optional.empty()).run();
+        verify(rebuilt, good, 2);
+        assertEquals(1, read(good.device::read, LAST));
+    }
+
+    @Test
+    void a_partial_write_does_not_make_an_unsettled_block_trusted() throws BlockException {
+        PairDevice primary = new Member().damage(9).crash().promote();
+        AttachedPeer survivor = new Member().join(primary, true);
+        primary.write(LAST + 512, ByteBuffer.allocate(512), WriteFlag.NONE);
+        resync(primary, survivor);
+        assertEquals(1, read(primary::read, LAST));
     }
 
     @Test

@@ -58,6 +58,7 @@ public final class PrimaryBlocks {
         AttachedPeer peer = new AttachedPeer(session, session.toString(), gate);
         peer.inSync = primary.isInSync(session);
         peer.repairSource = primary.mayRepairFrom(session);
+        local.comparison.update(primary.awaitsComparison(), false);
         peer.setChecksums(new Gate(new BlockChecksums(gate)));
         peer.exports = suffix -> switch (suffix) {
             case RecoveryExport.EXPORT_SUFFIX ->
