@@ -15,6 +15,7 @@ import dev.lockstep.block.Zeroes;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.Set;
+import org.jspecify.annotations.Nullable;
 
 /// A gate's device, with the checks and emulation that the gate applies to it. This is the only place where zeroing
 /// becomes writes and FUA becomes a flush. Callers have entered the gate, so the device cannot be replaced during a
@@ -26,6 +27,7 @@ import java.util.Set;
 /// @param writes is notified of every write
 /// @param frozen whether this edge rejects writes even if the device is writable
 /// @param keepsAllocation whether zeroing never unmaps (`discard=ignore`)
+/// @param node null if the gate is not part of a graph
 record Child(
         BlockDevice device,
         BlockDevice aligned,
@@ -33,28 +35,34 @@ record Child(
         Capabilities capabilities,
         WriteMark writes,
         boolean frozen,
-        boolean keepsAllocation) {
+        boolean keepsAllocation,
+        @Nullable Node node) {
     static Child of(Node node, boolean frozen) {
-        return of(node.device(), node.writes(), frozen, node.keepsAllocation());
+        return of(node.device(), node.writes(), frozen, node.keepsAllocation(), node);
     }
 
     static Child of(BlockDevice device, boolean frozen) {
-        return of(device, new WriteMark(), frozen, false);
+        return of(device, new WriteMark(), frozen, false, null);
     }
 
-    private static Child of(BlockDevice device, WriteMark writes, boolean frozen, boolean keepsAllocation) {
+    private static Child of(
+            BlockDevice device, WriteMark writes, boolean frozen, boolean keepsAllocation, @Nullable Node node) {
         BlockDevice aligned = Aligner.of(device);
-        return new Child(device, aligned, device.size(), aligned.capabilities(), writes, frozen, keepsAllocation);
+        return new Child(device, aligned, device.size(), aligned.capabilities(), writes, frozen, keepsAllocation, node);
     }
 
     /// Returns a copy for another device of the same node.
     Child with(BlockDevice other) {
-        return of(other, writes, frozen, keepsAllocation);
+        return of(other, writes, frozen, keepsAllocation, node);
     }
 
     /// Returns a copy with another size.
     Child withSize(long bytes) {
-        return new Child(device, aligned, bytes, capabilities, writes, frozen, keepsAllocation);
+        return new Child(device, aligned, bytes, capabilities, writes, frozen, keepsAllocation, node);
+    }
+
+    boolean writeOnly() {
+        return node != null ? node.isWriteOnly() : device instanceof WriteOnlyCapable own && own.isWriteOnly();
     }
 
     boolean readOnly() {

@@ -60,6 +60,14 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
         return target.device();
     }
 
+    /// Whether the gate leads to a write-only device, directly or through filters and formats. A write that succeeds
+    /// there is not known to be stored, and cannot be read back.
+    ///
+    /// @hidden
+    public boolean isWriteOnly() {
+        return target.writeOnly();
+    }
+
     @Override
     public String description() {
         return target.device().description();

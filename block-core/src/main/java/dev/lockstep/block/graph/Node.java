@@ -134,6 +134,18 @@ public final class Node {
         return bare instanceof Bitmapped own ? own.bitmaps() : writes.bitmaps(bare);
     }
 
+    /// Whether the node's own device is write-only, or its `file`, or all of its children.
+    boolean isWriteOnly() {
+        if (bare instanceof WriteOnlyCapable own) {
+            return own.isWriteOnly();
+        }
+        Map<String, Gate> edges = children;
+        Gate file = edges.get("file");
+        return file != null
+                ? file.isWriteOnly()
+                : !edges.isEmpty() && edges.values().stream().allMatch(Gate::isWriteOnly);
+    }
+
     /// Whether the node is writable and has an enabled bitmap.
     boolean isRecording() {
         try {

@@ -41,6 +41,16 @@ record Ballot(List<QuorumChild> children, List<@Nullable BlockException> failure
         return failures.stream().filter(failure -> failure == null).count();
     }
 
+    /// Whether a child that serves reads has succeeded.
+    boolean isReadable() {
+        for (int index = 0; index < children.size(); index++) {
+            if (!failed(index) && !children.get(index).gate().isWriteOnly()) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     /// Returns the first error of the most frequent kind.
     BlockException mostCommonFailure() {
         Map<Kind, Integer> counts = new EnumMap<>(Kind.class);
@@ -55,7 +65,7 @@ record Ballot(List<QuorumChild> children, List<@Nullable BlockException> failure
                 found = failure;
             }
         }
-        return found == null ? new BlockException(Kind.IO, "no child failed") : found;
+        return found == null ? new BlockException(Kind.IO, "all children of the quorum are write-only") : found;
     }
 
     private static int votes(Map<Kind, Integer> counts, BlockException failure) {

@@ -184,7 +184,7 @@ public final class QuorumDevice implements BlockDevice {
     public void flush() throws BlockException {
         Ballot ballot = Ballot.hold(children, (_, child) -> child.gate().flush());
         reportFailures(Operation.FLUSH, ballot, 0, size);
-        if (ballot.successes() < options.threshold()) {
+        if (ballot.successes() < options.threshold() || !ballot.isReadable()) {
             throw ballot.mostCommonFailure().again();
         }
     }
@@ -194,7 +194,7 @@ public final class QuorumDevice implements BlockDevice {
         List<Extent> agreed = null;
         BlockException failure = null;
         int votes = 0;
-        for (QuorumChild child : children) {
+        for (QuorumChild child : readers()) {
             try {
                 List<Extent> found = child.gate().extents(offset, length);
                 agreed = agreed == null ? found : ExtentVote.agree(agreed, found);
@@ -231,9 +231,17 @@ public final class QuorumDevice implements BlockDevice {
     @Override
     public void close() {}
 
+    /// Returns the children that are not write-only. Without any, it returns all, whose errors give the reason.
+    private List<QuorumChild> readers() {
+        List<QuorumChild> all = children;
+        List<QuorumChild> readable =
+                all.stream().filter(child -> !child.gate().isWriteOnly()).toList();
+        return readable.isEmpty() ? all : readable;
+    }
+
     private void readFirst(long offset, ByteBuffer target) throws BlockException {
         int length = target.remaining();
-        List<QuorumChild> voters = children;
+        List<QuorumChild> voters = readers();
         for (int index = 0; ; index++) {
             QuorumChild child = voters.get(index);
             try {
@@ -253,7 +261,7 @@ public final class QuorumDevice implements BlockDevice {
     /// The first child reads into the target, and the others into temporary buffers.
     private void readByVote(long offset, ByteBuffer target) throws BlockException {
         int length = target.remaining();
-        List<QuorumChild> voters = children;
+        List<QuorumChild> voters = readers();
         List<ByteBuffer> answers = new ArrayList<>(List.of(target.slice()));
         while (answers.size() < voters.size()) {
             answers.add(ByteBuffer.allocate(length));
@@ -331,7 +339,7 @@ public final class QuorumDevice implements BlockDevice {
     private void change(List<QuorumChild> voters, long offset, long length, Ballot.Vote vote) throws BlockException {
         Ballot ballot = Ballot.hold(voters, vote);
         reportFailures(Operation.WRITE, ballot, offset, length);
-        if (ballot.successes() < options.threshold()) {
+        if (ballot.successes() < options.threshold() || !ballot.isReadable()) {
             listener.accept(new QuorumEvent.Failure(name, offset, length));
             throw ballot.mostCommonFailure().again();
         }

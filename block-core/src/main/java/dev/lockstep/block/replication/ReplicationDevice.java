@@ -7,6 +7,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Drainable;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.WriteOnlyCapable;
 import dev.lockstep.block.graph.WriteTracker;
 import java.nio.ByteBuffer;
 import java.util.List;
@@ -20,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 
 /// The device of one `replication` node. Its behaviour depends on its mode and on the stage that
 /// [Replication] has set.
-public final class ReplicationDevice extends FilterDevice implements Drainable, WriteTracker {
+public final class ReplicationDevice extends FilterDevice implements Drainable, WriteTracker, WriteOnlyCapable {
     /// How long a graph change waits for an unresponsive replica: half of the drain time-out.
     private static final int ANSWER_SECONDS = 5;
 
@@ -82,6 +83,11 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     @Override
     public boolean isTracking() {
         return stage == Stage.RUNNING;
+    }
+
+    @Override
+    public boolean isWriteOnly() {
+        return mode == Mode.PRIMARY;
     }
 
     /// Enters a stage and clears the recorded failure.
