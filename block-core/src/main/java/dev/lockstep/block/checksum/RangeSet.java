@@ -5,7 +5,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 
-/// A set of block numbers, whose size in memory follows the number of its runs. Not thread-safe.
+/// A set of block numbers or byte offsets, whose size in memory follows the number of its runs. Not thread-safe.
 ///
 /// @hidden
 public final class RangeSet {
@@ -14,6 +14,61 @@ public final class RangeSet {
 
     /// Maps the first block of each run to its end. Runs neither overlap nor touch.
     private final TreeMap<Long, Long> runs = new TreeMap<>();
+
+    public static RangeSet of(long first, long end) {
+        RangeSet set = new RangeSet();
+        set.add(first, end);
+        return set;
+    }
+
+    public boolean isEmpty() {
+        return runs.isEmpty();
+    }
+
+    /// Returns the number of blocks.
+    public long count() {
+        return runs().stream().mapToLong(run -> run.end - run.first).sum();
+    }
+
+    public boolean intersects(long first, long end) {
+        return !runs.isEmpty() && next(first).first < end;
+    }
+
+    /// Returns a copy of the part from `first` to before `end`.
+    public RangeSet within(long first, long end) {
+        RangeSet part = new RangeSet();
+        for (Run run = next(first); run.first < end; run = next(run.end)) {
+            part.add(run.first, Math.min(end, run.end));
+        }
+        return part;
+    }
+
+    /// Returns a copy without the blocks of another set.
+    public RangeSet without(RangeSet other) {
+        RangeSet rest = new RangeSet();
+        rest.addAll(this);
+        runs.forEach((first, end) -> rest.removeAll(other.within(first, end)));
+        return rest;
+    }
+
+    public void addAll(RangeSet other) {
+        other.runs.forEach(this::add);
+    }
+
+    public void removeAll(RangeSet other) {
+        other.runs.forEach(this::remove);
+    }
+
+    public void clear() {
+        runs.clear();
+    }
+
+    /// If the set has more than a number of runs, closes gaps until it has at most half of that number.
+    public void limit(int runsMax) {
+        if (runs.size() > runsMax) {
+            cover(runsMax / 2).forEach(run -> add(run.first, run.end));
+        }
+    }
 
     public int runCount() {
         return runs.size();

@@ -10,12 +10,13 @@ import java.util.List;
 /// Writes data, and turns runs of zero blocks in it into zero requests. Blocks are aligned to the target's start.
 ///
 /// @param blockBytes the block size, or 0 to write everything as data
-record SparseSink(Sink sink, int blockBytes) {
+/// @hidden
+public record SparseSink(Sink sink, int blockBytes) {
     /// A run of blocks that are all zero or all data.
     private record Run(long offset, ByteBuffer bytes, boolean zero) {}
 
     /// Writes the buffer's remaining bytes at `offset`, synchronously.
-    void put(long offset, ByteBuffer bytes) throws IOException {
+    public void put(long offset, ByteBuffer bytes) throws IOException {
         while (bytes.hasRemaining()) {
             Run run = next(offset, bytes);
             offset += run.bytes().remaining();

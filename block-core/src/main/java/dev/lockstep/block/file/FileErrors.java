@@ -10,6 +10,19 @@ import java.nio.file.NoSuchFileException;
 public final class FileErrors {
     private FileErrors() {}
 
+    /// The cause of an error for an image that another program has locked.
+    static final class LockConflict extends Exception {
+        private static final long serialVersionUID = 1;
+    }
+
+    /// Whether an image could not be opened because another program has locked it.
+    ///
+    /// @hidden
+    public static boolean isLockConflict(Throwable error) {
+        Throwable cause = error.getCause();
+        return cause != null && (cause instanceof LockConflict || isLockConflict(cause));
+    }
+
     /// Returns the message, with the cause added if the JDK's message is only a path.
     public static String describe(IOException e) {
         return e instanceof FileSystemException file && file.getReason() == null

@@ -171,6 +171,7 @@ final class FileLock {
                                 lock,
                                 options.path(),
                                 lock.startsWith("shared") ? " for writing" : "",
-                                options.readOnly() ? ", or use force-share=on (-U in 'img' and 'io')" : ""));
+                                options.readOnly() ? ", or use force-share=on (-U in 'img' and 'io')" : ""),
+                new FileErrors.LockConflict());
     }
 }

@@ -195,7 +195,9 @@ public final class Change extends Graph.Drain {
     }
 
     /// Updates the capabilities that a node's edges have cached, since they may depend on its children.
-    private void refresh(Node node) throws BlockException {
+    ///
+    /// @hidden
+    public void refresh(Node node) throws BlockException {
         for (EdgeInfo use : graph.uses().of(node)) {
             put(use.gate(), node);
         }

@@ -13,7 +13,7 @@ import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /// The write-intent bitmap of a replicated disk (DRBD's activity log): a [WriteIntentFile] and the policy for
-/// using it. The pair and the agent share it.
+/// using it. The pair, the agent and the quorum share it.
 ///
 /// A bitmap that cannot be written does not stop the guest. It is **disabled** instead: its file is
 /// invalidated, so that the whole disk is resynchronised after a crash.

@@ -205,7 +205,7 @@ public final class WriteIntentFile implements Closeable {
     }
 
     /// The file size for a disk of this size.
-    static long fileBytes(long diskBytes) {
+    public static long fileBytes(long diskBytes) {
         long regions = Math.ceilDiv(diskBytes, (long) REGION_BYTES);
         return PAGE_BYTES + Math.ceilDiv(regions, (long) PAGE_BITS) * PAGE_BYTES;
     }

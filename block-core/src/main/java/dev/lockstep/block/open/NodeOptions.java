@@ -17,6 +17,7 @@ public final class NodeOptions extends OptionReader {
     private final Registry.Reading reading;
     private final List<Edge> edges = new ArrayList<>();
     private final List<ImpliedEdge> implied = new ArrayList<>();
+    private final List<QuorumEdge> copies = new ArrayList<>();
 
     /// The options that every driver has.
     ///
@@ -175,6 +176,26 @@ public final class NodeOptions extends OptionReader {
         return made;
     }
 
+    /// Requests children as [#children(String, boolean)] does, for a quorum, which opens them itself.
+    ///
+    /// @param isCompared whether every read compares several of them
+    List<QuorumEdge> copies(String key, boolean repairs, boolean isCompared) throws BlockException {
+        List<Option> items = items(key, "devices");
+        Inherited inherited = common.inheritable().forChild().withReadOnly(common.readOnly() && !repairs);
+        var access = new Access(inherited.readOnly(), repairs ? Sharing.NOBODY : Sharing.USERS_ALONE);
+        var parent = new QuorumEdge.Parent(
+                access, inherited, reading.drivers(), common.nodeName(), !isCompared && items.size() > 1);
+        for (Option one : items) {
+            String role = key + "." + copies.size();
+            copies.add(new QuorumEdge(parent, role, () -> target(one, role, inherited)));
+        }
+        return copies();
+    }
+
+    List<QuorumEdge> copies() {
+        return List.copyOf(copies);
+    }
+
     /// Returns the children that the driver has requested.
     List<Edge> edges() {
         return List.copyOf(edges);
@@ -186,15 +207,18 @@ public final class NodeOptions extends OptionReader {
     }
 
     private Edge edge(Option value, String role, Inherited inherited, Sharing sharing) throws BlockException {
+        Edge edge = new Edge(role, target(value, role, inherited), new Access(inherited.readOnly(), sharing));
+        edges.add(edge);
+        return edge;
+    }
+
+    private Edge.Target target(Option value, String role, Inherited inherited) throws BlockException {
         String path = whole(role);
-        Edge.Target target = switch (value) {
+        return switch (value) {
             case Option.Text(String name) -> reading.reference(name, role, path + ".", inherited);
             case Options options -> new Edge.Described(reading.node(options, path + ".", inherited));
             default -> throw invalid("'%s' must be a node definition or a node name".formatted(path));
         };
-        Edge edge = new Edge(role, target, new Access(inherited.readOnly(), sharing));
-        edges.add(edge);
-        return edge;
     }
 
     private Common readCommon(Inherited inherited) throws BlockException {

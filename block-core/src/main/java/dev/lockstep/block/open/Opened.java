@@ -47,11 +47,20 @@ public final class Opened implements AutoCloseable {
         this.drivers = drivers;
     }
 
+    /// Opens a tree that is not an image of its own.
+    static Opened openChild(Graph graph, Set<String> drivers, Plan plan) throws BlockException {
+        return open(graph, drivers, plan, false);
+    }
+
     static Opened open(Graph graph, Set<String> drivers, Plan plan) throws BlockException {
+        return open(graph, drivers, plan, true);
+    }
+
+    private static Opened open(Graph graph, Set<String> drivers, Plan plan, boolean isImage) throws BlockException {
         Opened opened = new Opened(graph, drivers);
         try {
             Node root = opened.add(plan);
-            if (root.driver().equals("file") && root.name().startsWith("#")) {
+            if (isImage && root.driver().equals("file") && root.name().startsWith("#")) {
                 // A raw image that was opened by name has only a file node.
                 root.keepBitmaps();
             }
@@ -91,8 +100,18 @@ public final class Opened implements AutoCloseable {
     /// removed; the other nodes close with their last user.
     public void leaveToGraph() {
         nodes.stream().filter(node -> !node.equals(root())).forEach(graph::leaveToUsers);
-        graph.followUsers(nodes);
+        // The options also list the children of quorums.
+        graph.followUsers(graph.nodes().stream()
+                .filter(it -> nodes.contains(it) || options.containsKey(it))
+                .toList());
         nodes.clear();
+    }
+
+    /// Makes all nodes close with their last user, and returns their options.
+    Map<Node, Options> leaveToUsers() {
+        nodes.forEach(graph::leaveToUsers);
+        nodes.clear();
+        return options();
     }
 
     /// Continues after a node fails to close, so that no file stays open below it. Nodes in use
@@ -186,6 +205,9 @@ public final class Opened implements AutoCloseable {
                 gates.put(edge.role(), gate);
                 edge.connect(gate, target, graph);
             }
+            for (QuorumEdge copy : plan.copies()) {
+                copy.attach(graph);
+            }
             String filename = filename(plan);
             below = below < 0 ? nodes.size() : below;
             BlockDevice device = open(plan, filename, gates);
@@ -193,11 +215,15 @@ public final class Opened implements AutoCloseable {
             Node next = below < nodes.size() ? nodes.get(below) : null;
             Node node = addOrClose(plan, filename, device, gates, next);
             nodes.add(node);
+            plan.copies().forEach(copy -> options.putAll(copy.adopt(node)));
             added = true;
             return node;
         } finally {
             if (!added) {
                 gates.values().forEach(graph::disconnect);
+                for (QuorumEdge copy : plan.copies()) {
+                    boolean _ = copy.close();
+                }
             }
         }
     }
@@ -318,14 +344,16 @@ public final class Opened implements AutoCloseable {
     private Node target(Edge edge) throws BlockException {
         return switch (edge.target()) {
             case Edge.Described(Plan plan) -> add(plan);
-            case Edge.Named(String name) -> {
-                Node found = graph.node(name);
-                if (found == null) {
-                    throw new BlockException(Kind.INVALID, "there is no node '%s'".formatted(name));
-                }
-                yield found;
-            }
+            case Edge.Named(String name) -> named(graph, name);
         };
+    }
+
+    static Node named(Graph graph, String name) throws BlockException {
+        Node found = graph.node(name);
+        if (found == null) {
+            throw new BlockException(Kind.INVALID, "there is no node '%s'".formatted(name));
+        }
+        return found;
     }
 
     /// Wraps the device in filters for the common options that it does not implement itself.

@@ -19,5 +19,12 @@ public interface Opener {
         ///
         /// @throws BlockException if it cannot be opened; it then leaves nothing open
         BlockDevice open() throws BlockException;
+
+        /// Returns the URI of a remote device, or an empty string.
+        ///
+        /// @hidden
+        default String address() {
+            return "";
+        }
     }
 }

@@ -14,6 +14,7 @@ sealed interface Plan {
     /// @param name its node name, or empty for a generated one
     /// @param edges the children in its options
     /// @param implied the children that its image may name
+    /// @param copies the children that the device opens itself
     /// @param opening opens the device once the edges are connected
     record Known(
             Options options,
@@ -23,6 +24,7 @@ sealed interface Plan {
             NodeOptions.Common common,
             List<Edge> edges,
             List<ImpliedEdge> implied,
+            List<QuorumEdge> copies,
             Opener.Opening opening)
             implements Plan {}
 

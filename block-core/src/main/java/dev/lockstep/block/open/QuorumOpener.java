@@ -1,12 +1,16 @@
 package dev.lockstep.block.open;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.quorum.QuorumChild;
+import dev.lockstep.block.quorum.ChildSource;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.block.quorum.QuorumOptions;
-import java.util.ArrayList;
+import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
+import dev.lockstep.block.quorum.QuorumSettings;
+import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
 import java.util.function.Consumer;
 
 /// The driver `quorum`.
@@ -18,6 +22,10 @@ import java.util.function.Consumer;
 /// | `read-pattern` | `quorum` (by vote) or `fifo` (the first that does not fail) |
 /// | `rewrite-corrupted` | repairs a child that was outvoted; off by default |
 /// | `blkverify` | compares two children for a test; off by default |
+/// | `resync` | reconnects and updates children in the background; as `rewrite-corrupted` by default (not in QEMU) |
+/// | `io-timeout` | seconds after which a child that hangs is left out; 10 by default (not in QEMU) |
+/// | `state` | the state file, or `off`; by default `IMAGE.quorum` beside each regular file (not in QEMU) |
+/// | `prefer` | the child whose data is kept after a split brain (not in QEMU) |
 ///
 /// @param listener receives events on a request's thread and must not block; events name children
 ///     by node name
@@ -25,26 +33,33 @@ public record QuorumOpener(Consumer<QuorumEvent> listener) implements Opener {
     @Override
     public Opening read(NodeOptions options) throws BlockException {
         boolean rewrites = options.bool("rewrite-corrupted", false);
-        List<Edge> children = options.children("children", rewrites);
+        boolean resyncs = options.bool("resync", rewrites);
+        int threshold = (int) options.number("vote-threshold", 1, QuorumDevice.CHILDREN_MAX, 0);
+        ReadPattern pattern = options.choice("read-pattern", ReadPattern.class, ReadPattern.QUORUM);
+        List<ChildSource> children = List.copyOf(
+                options.copies("children", rewrites || resyncs, pattern == ReadPattern.QUORUM && threshold != 1));
         QuorumOptions how = new QuorumOptions(
-                (int) options.number("vote-threshold", 1, QuorumDevice.CHILDREN_MAX, children.size()),
-                options.choice("read-pattern", QuorumOptions.ReadPattern.class, QuorumOptions.ReadPattern.QUORUM),
-                rewrites,
-                options.bool("blkverify", false));
+                threshold == 0 ? children.size() : threshold, pattern, rewrites, options.bool("blkverify", false));
         if (how.blkverify() && (children.size() != 2 || how.threshold() != 2)) {
             throw options.invalid(
                     "blkverify=on can only be set if there are exactly two files and vote-threshold is 2");
         }
-        if (rewrites && how.readPattern() == QuorumOptions.ReadPattern.FIFO) {
+        if (rewrites && pattern == ReadPattern.FIFO) {
             throw options.invalid("rewrite-corrupted=on cannot be used with read-pattern=fifo");
         }
-        String name = options.common().nodeName();
-        return () -> {
-            List<QuorumChild> copies = new ArrayList<>();
-            for (Edge child : children) {
-                copies.add(new QuorumChild(child.nodeName(), child.gate()));
-            }
-            return new QuorumDevice(name, how, copies, listener);
-        };
+        String state = Objects.requireNonNullElse(options.textOrNull("state"), how.blkverify() ? "off" : "on");
+        if (state.isEmpty()) {
+            throw options.invalid("'%s' is empty: name a file, or write off".formatted(options.whole("state")));
+        }
+        QuorumSettings settings = new QuorumSettings(
+                how,
+                rewrites || resyncs || !options.common().readOnly(),
+                resyncs,
+                Duration.ofSeconds(options.number(
+                        "io-timeout", 1, Integer.MAX_VALUE, QuorumSettings.IO_TIMEOUT_DEFAULT.toSeconds())),
+                !state.equals("off"),
+                state.equals("on") || state.equals("off") ? null : Path.of(state),
+                options.textOrNull("prefer"));
+        return () -> QuorumDevice.open(options.common().nodeName(), settings, children, listener);
     }
 }

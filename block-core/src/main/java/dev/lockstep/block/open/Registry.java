@@ -74,8 +74,11 @@ public final class Registry {
     ///
     /// @throws BlockException with a message that names the invalid option or the failing device
     public Opened open(Graph graph, Options tree, Inherited inherited) throws BlockException {
-        Plan plan = new Reading(0, Set.of(), 0).node(tree, "", inherited);
-        return Opened.open(graph, openers.keySet(), plan);
+        return Opened.open(graph, openers.keySet(), plan(tree, inherited));
+    }
+
+    Plan plan(Options tree, Inherited inherited) throws BlockException {
+        return new Reading(0, Set.of(), 0).node(tree, "", inherited);
     }
 
     /// The state of reading one level of a tree.
@@ -91,6 +94,10 @@ public final class Registry {
             this.depth = depth;
             this.filesAbove = filesAbove;
             this.imagesAbove = imagesAbove;
+        }
+
+        Set<String> drivers() {
+            return openers.keySet();
         }
 
         /// Resolves a child that is given as text: an open node, or a file name with a protocol.
@@ -138,6 +145,7 @@ public final class Registry {
                     options.common(),
                     options.edges(),
                     options.implied(),
+                    options.copies(),
                     opening);
         }
 

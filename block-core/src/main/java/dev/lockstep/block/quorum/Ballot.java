@@ -2,100 +2,186 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import java.io.IOException;
+import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Collections;
-import java.util.EnumMap;
+import java.util.BitSet;
+import java.util.Comparator;
 import java.util.List;
-import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.locks.Condition;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
-
-/// The results of one request that was sent to all children in parallel.
+/// One request that is sent to several participants in parallel, and its results.
 ///
-/// @param children the children that received it
-/// @param failures each child's error, or null if it succeeded
-record Ballot(List<QuorumChild> children, List<@Nullable BlockException> failures) {
-    /// The request to run on one child.
-    interface Vote {
-        void cast(int index, QuorumChild child) throws BlockException;
+/// The time-out begins when the outcome is certain. Storage that the request depends on is therefore never given up,
+/// and neither is any if all of it is slow. A participant that times out goes offline.
+
+final class Ballot<P extends Participant> {
+    /// The request to run on one participant.
+    @FunctionalInterface
+    interface Call<P> {
+        void run(int index, P participant) throws IOException;
     }
 
-    /// Runs the request on all children and waits for them. The first child uses the calling
-    /// thread, and the others virtual threads.
-    static Ballot hold(List<QuorumChild> children, Vote vote) {
-        List<@Nullable BlockException> failures = new ArrayList<>(Collections.nCopies(children.size(), null));
-        List<Thread> others = new ArrayList<>();
-        for (int index = 1; index < children.size(); index++) {
-            int number = index;
-            others.add(Thread.startVirtualThread(() -> failures.set(number, cast(vote, number, children.get(number)))));
+    private final List<P> participants;
+    private final int enough;
+
+    /// Guards the fields below, which do not change after the ballot has returned.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    private final Condition progressed = lock.newCondition();
+    private final List<@Nullable BlockException> failures;
+    private final BitSet running = new BitSet();
+    private final BitSet skipped = new BitSet();
+    private int successes;
+    private long certainNanos;
+    private boolean isCertain;
+    private boolean isComplete = true;
+
+    private Ballot(List<P> participants, int enough) {
+        this.participants = participants;
+        this.enough = enough;
+        failures = new ArrayList<>();
+        for (P participant : participants) {
+            BlockException offline = participant.offline;
+            (offline == null ? running : skipped).set(failures.size());
+            failures.add(offline);
         }
-        failures.set(0, cast(vote, 0, children.getFirst()));
-        others.forEach(Ballot::joinUninterruptibly);
-        return new Ballot(children, failures);
+        updateCertainty();
     }
 
-    boolean failed(int index) {
-        return failures.get(index) != null;
-    }
-
-    long successes() {
-        return failures.stream().filter(failure -> failure == null).count();
-    }
-
-    /// Whether a child that serves reads has succeeded.
-    boolean isReadable() {
-        for (int index = 0; index < children.size(); index++) {
-            if (!failed(index) && !children.get(index).gate().isWriteOnly()) {
-                return true;
+    /// Runs a request on the participants that are online. An interrupt does not end the wait.
+    ///
+    /// @param enough the number of successes that the request needs
+    /// @param timeout null to wait for all, in which case the first uses the calling thread
+    static <P extends Participant> Ballot<P> hold(
+            List<P> participants, int enough, @Nullable Duration timeout, Call<P> call) {
+        Ballot<P> ballot = new Ballot<>(participants, enough);
+        for (int index = participants.size() - 1; index >= 0; index--) {
+            int own = index;
+            if (ballot.wasSkipped(own)) {
+                continue;
+            }
+            if (own == 0 && timeout == null) {
+                ballot.run(own, call);
+            } else {
+                Thread.startVirtualThread(() -> ballot.run(own, call));
             }
         }
-        return false;
+        ballot.await(timeout);
+        return ballot;
     }
 
-    /// Returns the first error of the most frequent kind.
-    BlockException mostCommonFailure() {
-        Map<Kind, Integer> counts = new EnumMap<>(Kind.class);
-        BlockException found = null;
-        for (BlockException failure : failures) {
-            if (failure != null) {
-                counts.merge(failure.kind(), 1, Integer::sum);
-            }
-        }
-        for (BlockException failure : failures) {
-            if (failure != null && (found == null || votes(counts, failure) > votes(counts, found))) {
-                found = failure;
-            }
-        }
-        return found == null ? new BlockException(Kind.IO, "all children of the quorum are write-only") : found;
-    }
-
-    private static int votes(Map<Kind, Integer> counts, BlockException failure) {
-        return counts.getOrDefault(failure.kind(), 0);
-    }
-
-    /// Treats an unexpected exception as a failure of that child.
-    private static @Nullable BlockException cast(Vote vote, int index, QuorumChild child) {
+    private void run(int index, Call<P> call) {
+        P participant = participants.get(index);
+        BlockException failure = null;
         try {
-            vote.cast(index, child);
-            return null;
-        } catch (BlockException e) {
-            return e;
+            call.run(index, participant);
+        } catch (IOException e) {
+            failure = Participant.asBlockException(e);
         } catch (RuntimeException | Error e) {
-            return new BlockException(Kind.IO, child.node() + ": " + e, e);
+            failure = new BlockException(Kind.IO, participant + ": " + e, e);
+        }
+        lock.lock();
+        try {
+            if (!running.get(index)) {
+                participant.detachedCalls.decrementAndGet();
+                return;
+            }
+            running.clear(index);
+            failures.set(index, failure);
+            successes += failure == null && !participant.isWriteOnly() ? 1 : 0;
+            updateCertainty();
+            if (running.isEmpty()) {
+                progressed.signal();
+            }
+        } finally {
+            lock.unlock();
         }
     }
 
-    private static void joinUninterruptibly(Thread thread) {
+    private void updateCertainty() {
+        if (!isCertain && (successes >= enough || successes + running.cardinality() < enough)) {
+            isCertain = true;
+            certainNanos = System.nanoTime();
+        }
+    }
+
+    private void await(@Nullable Duration timeout) {
         boolean interrupted = false;
-        while (true) {
-            try {
-                thread.join();
-                break;
-            } catch (InterruptedException e) {
-                interrupted = true;
+        lock.lock();
+        try {
+            while (timeout != null && !running.isEmpty()) {
+                long left = timeout.toNanos() - (isCertain ? System.nanoTime() - certainNanos : 0);
+                if (left <= 0) {
+                    giveUp(timeout);
+                    break;
+                }
+                try {
+                    long _ = progressed.awaitNanos(left);
+                } catch (InterruptedException _) {
+                    interrupted = true;
+                }
             }
+            while (!running.isEmpty()) {
+                progressed.awaitUninterruptibly();
+            }
+        } finally {
+            lock.unlock();
         }
         if (interrupted) {
             Thread.currentThread().interrupt();
         }
+    }
+
+    private void giveUp(Duration timeout) {
+        for (int index : running.stream().toArray()) {
+            P late = participants.get(index);
+            if (!late.isWriteOnly()) {
+                var cause = new BlockException(
+                        Kind.TIMEOUT, "%s: no response within %d s".formatted(late, timeout.toSeconds()));
+                late.detachedCalls.incrementAndGet();
+                late.offline = cause;
+                failures.set(index, cause);
+                running.clear(index);
+                isComplete = false;
+            }
+        }
+    }
+
+    /// Whether all calls have returned, so that their buffers are free.
+    boolean isComplete() {
+        return isComplete;
+    }
+
+    /// Whether a participant was offline before the request.
+    boolean wasSkipped(int index) {
+        return skipped.get(index);
+    }
+
+    @Nullable
+    BlockException failure(int index) {
+        return failures.get(index);
+    }
+
+    List<P> succeeded() {
+        List<P> found = new ArrayList<>(participants.size());
+        for (int index = 0; index < participants.size(); index++) {
+            if (failure(index) == null) {
+                found.add(participants.get(index));
+            }
+        }
+        return found;
+    }
+
+    /// Returns the first error of the most frequent kind; empty if none has failed.
+    Optional<BlockException> mostCommonFailure() {
+        List<BlockException> all = failures.stream().flatMap(Stream::ofNullable).toList();
+        return all.stream()
+                .max(Comparator.comparingLong(one ->
+                        all.stream().filter(other -> other.kind() == one.kind()).count()))
+                .map(BlockException::again);
     }
 }

@@ -1,10 +1,39 @@
 package dev.lockstep.block.quorum;
 
-/// What a quorum has found in a child since that was opened.
+import org.jspecify.annotations.Nullable;
+/// What a quorum knows about a child.
 ///
-/// @param file the description of the child's storage
-/// @param faults the requests that it failed, or in which it did not have the majority's data
-/// @param damagedBytes the bytes of those requests that have not been written or read correctly since
-/// @param repairedBytes the bytes that were rewritten with the majority's data
+/// @param child a placeholder outside the graph while the child cannot be opened
+/// @param name its file name or URI
+/// @param faults the requests since the start that it failed, or in which it was outvoted
+/// @param damagedBytes the bytes that are outdated, or were outvoted or unreadable and have not been repaired
+/// @param outdatedBytes the bytes in which it may have missed a write
+/// @param repairedBytes the bytes since the start that were rewritten with the data of the other children
+/// @param problem the cause and the remedy; null if the child is healthy
 /// @hidden
-public record ChildStatus(String file, long faults, long damagedBytes, long repairedBytes) {}
+
+public record ChildStatus(
+        QuorumChild child,
+        String name,
+        State state,
+        long faults,
+        long damagedBytes,
+        long outdatedBytes,
+        long repairedBytes,
+        @Nullable String problem) {
+    /// The condition of a child. The last one that applies is reported.
+    public enum State {
+        /// It has every write.
+        IN_SYNC,
+        /// It has every acknowledged write, but may differ where a write failed or was not flushed before a crash.
+        RECONCILING,
+        /// It was outvoted, or could not be read.
+        DAMAGED,
+        /// It may have missed writes, and has no vote there.
+        OUTDATED,
+        /// It fails requests.
+        FAILED,
+        /// It is missing or hangs, and receives no requests.
+        OFFLINE
+    }
+}

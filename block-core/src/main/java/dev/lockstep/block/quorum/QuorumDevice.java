@@ -2,138 +2,250 @@ package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.Extent;
-import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
-import dev.lockstep.block.quorum.QuorumEvent.Operation;
-import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.graph.Resizable;
 import java.nio.ByteBuffer;
-import java.util.ArrayList;
+import java.nio.file.Path;
 import java.util.List;
-import java.util.Map;
-import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.LoggerFactory;
 
 /// A device that keeps identical copies of a disk on several children. See the package description.
-public final class QuorumDevice implements BlockDevice {
+public final class QuorumDevice implements BlockDevice, Resizable {
     /// The maximum number of children. Each costs one virtual thread per request.
     public static final int CHILDREN_MAX = 32;
 
-    private final String name;
-    private final QuorumOptions options;
-    private volatile Consumer<QuorumEvent> listener;
-    private final long size;
-    private final RangeLock locks = new RangeLock();
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final Membership membership;
+    private final QuorumReader reader;
+    private final CachedWrites cachedWrites;
+    private final QuorumSize sizes;
+    private final AtomicBoolean isClosed = new AtomicBoolean();
+    private final AtomicBoolean isReplacing = new AtomicBoolean();
+    final Upkeep upkeep;
 
-    /// Immutable and replaced as a whole. A request uses the list that it read first.
-    private volatile List<QuorumChild> children;
-
-    private final Map<QuorumChild, ChildFaults> faults = new ConcurrentHashMap<>();
-
-    /// Creates a quorum of children of equal size.
+    /// Creates a quorum of children of equal size, which keeps its state in memory.
     ///
-    /// @param listener receives events on the request's thread, and must not block
+    /// @param listener receives events on the request's thread or in the background, and must not block
     /// @throws BlockException if the options are invalid for these children
     public QuorumDevice(String name, QuorumOptions options, List<QuorumChild> children, Consumer<QuorumEvent> listener)
             throws BlockException {
-        this.name = name;
-        this.options = options;
-        this.listener = listener;
-        this.children = List.copyOf(children);
-        if (children.isEmpty()) {
-            throw invalid("a quorum needs at least one child");
+        this(
+                name,
+                QuorumSettings.withoutState(options),
+                children.stream().map(ChildSource::of).toList(),
+                listener,
+                (_, file) -> file);
+        startUpkeep();
+    }
+
+    /// Opens a quorum without starting its background work.
+    QuorumDevice(
+            String name,
+            QuorumSettings settings,
+            List<ChildSource> children,
+            Consumer<QuorumEvent> listener,
+            StateCopy.Decorator decorator)
+            throws BlockException {
+        io = new ChildIo(name, settings, listener, decorator);
+        ledger = io.ledger;
+        membership = new Membership(io);
+        reader = new QuorumReader(io);
+        cachedWrites = new CachedWrites(io);
+        sizes = new QuorumSize(io);
+        upkeep = new Upkeep(io, membership, reader);
+        try {
+            membership.open(children);
+        } catch (BlockException | RuntimeException e) {
+            membership.close(false);
+            throw e;
         }
-        this.size = children.getFirst().gate().size();
-        checkChildren(this.children);
+    }
+
+    /// Opens the children and the state of a quorum.
+    ///
+    /// @hidden
+    public static QuorumDevice open(
+            String name, QuorumSettings settings, List<ChildSource> children, Consumer<QuorumEvent> listener)
+            throws BlockException {
+        QuorumDevice quorum = new QuorumDevice(name, settings, children, listener, (_, file) -> file);
+        quorum.startUpkeep();
+        return quorum;
+    }
+
+    private void startUpkeep() {
+        io.onFault = upkeep::wake;
+        upkeep.wake();
     }
 
     /// The children, in the order in which they are read.
     public List<QuorumChild> children() {
-        return children;
+        return ledger.all().stream().map(Voter::child).toList();
+    }
+
+    /// Returns the source of each of the [#children].
+    ///
+    /// @hidden
+    public List<ChildSource> sources() {
+        return ledger.all().stream().map(it -> it.source).toList();
+    }
+
+    /// Returns the options.
+    ///
+    /// @hidden
+    public QuorumOptions options() {
+        return io.settings.options();
     }
 
     /// Replaces the listener.
     ///
     /// @hidden
     public void setListener(Consumer<QuorumEvent> listener) {
-        this.listener = listener;
+        io.listener = listener;
     }
 
-    /// Returns what this quorum has found in one of its children.
+    /// Returns the status of each child. It does not block.
     ///
     /// @hidden
-    public ChildStatus status(QuorumChild child) {
-        return faultsOf(child).status();
+    public List<ChildStatus> status() {
+        return ledger.query(
+                () -> ledger.all().stream().map(it -> ChildDiagnosis.of(io, it)).toList());
     }
 
-    /// A job can put another file behind a child's gate, which then starts without faults.
-    private ChildFaults faultsOf(QuorumChild child) {
-        String file = child.gate().description();
-        return faults.compute(child, (_, known) -> known != null && known.isOf(file) ? known : new ChildFaults(file));
+    /// Returns the places of the state; none if it is kept only in memory.
+    ///
+    /// @hidden
+    public List<Path> stateFiles() {
+        return io.store.copies().stream().map(it -> it.path).toList();
     }
 
-    private void markIntact(QuorumChild child, long offset, long length) {
-        ChildFaults known = faults.get(child);
-        if (known != null) {
-            known.markIntact(offset, length);
-        }
+    /// Returns a message for each state file that cannot be updated.
+    ///
+    /// @hidden
+    public List<String> stateProblems() {
+        return io.store.problems();
     }
 
-    /// Adds a child, which must already hold the same data. The caller drains the gates above.
+    /// Adds a child, which should hold the same data. It votes where a comparison has confirmed that.
     ///
     /// @throws BlockException if its size or name is not acceptable
     public void addChild(QuorumChild child) throws BlockException {
-        if (options.blkverify()) {
-            throw new BlockException(Kind.INVALID, "Cannot add a child to a quorum in blkverify mode");
-        }
-        List<QuorumChild> more = new ArrayList<>(children);
-        more.add(child);
-        checkChildren(more);
-        children = List.copyOf(more);
+        add(ChildSource.of(child));
     }
 
-    /// Removes a child. The caller drains the gates above.
+    /// Adds a child as [#addChild] does, with a copy of the state beside it.
     ///
-    /// @throws BlockException if there is no such child, or fewer than the threshold would remain
+    /// @hidden
+    public void add(ChildSource child) throws BlockException {
+        Voter _ = membership.add(child, null);
+    }
+
+    /// Removes a child.
+    ///
+    /// @throws BlockException if there is no such child, fewer than the threshold would remain, or it has the only
+    ///     copy of a write
     public void removeChild(String node) throws BlockException {
-        List<QuorumChild> fewer =
-                children.stream().filter(child -> !child.node().equals(node)).toList();
-        if (fewer.size() == children.size()) {
-            throw invalid("there is no child '%s'".formatted(node));
+        prepareRemoval(node);
+        membership.remove(find(node), false);
+    }
+
+    /// Compares the ranges that only one child is known to have, so that [#removeChild] is quick.
+    ///
+    /// @hidden
+    public void prepareRemoval(String child) throws BlockException {
+        long _ = reader.repairAll(membership.uniqueRanges(find(child)), reader.usual, (_, _) -> {});
+    }
+
+    /// Announces that a device which is about to replace a child is a mirror of this quorum, and so lacks nothing.
+    ///
+    /// @param device null if the replacement has failed
+    /// @hidden
+    public void expectMirror(@Nullable BlockDevice device) {
+        membership.mirrored = device;
+    }
+
+    private Voter find(String name) throws BlockException {
+        membership.followRedirections();
+        return ledger.all().stream()
+                .filter(it -> it.isCalled(name))
+                .findFirst()
+                .orElseThrow(
+                        () -> io.invalid("there is no child '%s'; the children are %s".formatted(name, ledger.all())));
+    }
+
+    /// Compares all data on the drives of the children. The findings appear in [#status].
+    ///
+    /// @param repairs whether children are reconnected, resynchronised and rewritten
+    /// @param preferred the child whose data a repair keeps where nothing else decides
+    /// @return the number of bytes that nothing decides
+    /// @hidden
+    public long verify(boolean repairs, @Nullable String preferred, Progress progress) throws BlockException {
+        if (repairs) {
+            checkWritable("repair");
+        } else if (preferred != null) {
+            throw io.invalid("a child can be preferred only in a repair");
         }
-        if (fewer.size() < options.threshold()) {
-            throw new BlockException(
-                    Kind.INVALID,
-                    "The number of children cannot be lower than the vote threshold %d".formatted(options.threshold()));
+        var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
+        membership.followRedirections();
+        upkeep.restoreChildren(repairs);
+        AtomicLong undecided = new AtomicLong();
+        PageCache.bypassing(() -> undecided.set(reader.repairAll(RangeSet.of(0, size()), policy, progress)));
+        io.store.refresh();
+        return undecided.get();
+    }
+
+    /// Overwrites a new child with the quorum's data, and then removes an old one. A failure keeps the old one, unless
+    /// that was not usable or has the same name.
+    ///
+    /// @hidden
+    public void replace(String child, ChildSource next, Progress progress) throws BlockException {
+        checkWritable("replace a child");
+        if (isReplacing.getAndSet(true)) {
+            throw io.invalid("another child is being replaced; wait for that to end");
         }
-        checkChildren(fewer);
-        children = fewer;
-        faults.keySet().retainAll(fewer);
+        try {
+            upkeep.restoreChildren(false);
+            new Replacement(io, membership, reader, progress).run(find(child), next);
+        } finally {
+            isReplacing.set(false);
+        }
+    }
+
+    private void checkWritable(String operation) throws BlockException {
+        if (!io.settings.writes()) {
+            throw io.invalid("cannot %s, because the quorum is read-only; open it for writing".formatted(operation));
+        }
     }
 
     @Override
     public String description() {
-        return name.isEmpty() ? "quorum" : "quorum " + name;
+        return io.description();
     }
 
     @Override
     public long size() {
-        return size;
+        return ledger.size();
     }
 
     /// An operation is native only if it is native on every child.
     @Override
     public Capabilities capabilities() {
-        List<Capabilities> all =
-                children.stream().map(c -> c.gate().capabilities()).toList();
+        List<Capabilities> all = ledger.all().stream()
+                .map(it -> it.child().gate().capabilities())
+                .toList();
         return new Capabilities(
-                all.stream().anyMatch(Capabilities::readOnly),
+                !io.settings.writes()
+                        || all.stream().filter(it -> !it.readOnly()).count() < io.settings.threshold(),
                 Support.NATIVE,
                 Support.NATIVE,
                 all.stream().allMatch(c -> c.discard() == Support.NATIVE) ? Support.NATIVE : Support.NONE,
@@ -145,22 +257,26 @@ public final class QuorumDevice implements BlockDevice {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        if (options.readPattern() == ReadPattern.FIFO) {
-            readFirst(offset, target);
-            return;
-        }
-        int length = target.remaining();
-        try (var _ = options.rewriteCorrupted() ? locks.exclusive(offset, length) : locks.shared(offset, length)) {
-            readByVote(offset, target);
-        }
+        membership.followRedirections();
+        reader.read(offset, target);
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        membership.followRedirections();
         int length = source.remaining();
-        List<QuorumChild> voters = children;
-        try (var _ = locks.exclusive(offset, length)) {
-            change(voters, offset, length, (_, child) -> child.gate().write(offset, source.duplicate(), flags));
+        try (var _ = io.locks.exclusive(offset, length)) {
+            // A child's call may outlive this one, and a guest may change its buffer between two children.
+            boolean copies = io.isRedundant();
+            ByteBuffer data = copies ? ChildIo.BUFFERS.take(length).put(source).flip() : source;
+            if (io.change(
+                            offset,
+                            length,
+                            flags.contains(WriteFlag.FUA),
+                            (_, child) -> child.awaitGate().write(offset, data.duplicate(), flags))
+                    && copies) {
+                ChildIo.BUFFERS.release(data);
+            }
         }
         source.position(source.limit());
     }
@@ -168,10 +284,14 @@ public final class QuorumDevice implements BlockDevice {
     /// Ignores `FAST`: a child that declined would no longer match the others.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        List<QuorumChild> voters = children;
+        membership.followRedirections();
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
-        try (var _ = locks.exclusive(offset, length)) {
-            change(voters, offset, length, (_, child) -> child.gate().zero(offset, length, all));
+        try (var _ = io.locks.exclusive(offset, length)) {
+            boolean _ = io.change(
+                    offset,
+                    length,
+                    flags.contains(WriteFlag.FUA),
+                    (_, child) -> child.awaitGate().zero(offset, length, all));
         }
     }
 
@@ -182,231 +302,65 @@ public final class QuorumDevice implements BlockDevice {
 
     @Override
     public void flush() throws BlockException {
-        Ballot ballot = Ballot.hold(children, (_, child) -> child.gate().flush());
-        reportFailures(Operation.FLUSH, ballot, 0, size);
-        if (ballot.successes() < options.threshold() || !ballot.isReadable()) {
-            throw ballot.mostCommonFailure().again();
-        }
+        membership.followRedirections();
+        io.flush();
     }
 
     @Override
     public List<Extent> extents(long offset, long length) throws BlockException {
-        List<Extent> agreed = null;
-        BlockException failure = null;
-        int votes = 0;
-        for (QuorumChild child : readers()) {
-            try {
-                List<Extent> found = child.gate().extents(offset, length);
-                agreed = agreed == null ? found : ExtentVote.agree(agreed, found);
-                votes++;
-                if (options.readPattern() == ReadPattern.FIFO) {
-                    return agreed;
-                }
-            } catch (BlockException e) {
-                failure = e;
-            }
-        }
-        if (agreed == null) {
-            throw Objects.requireNonNull(failure);
-        }
-        // A client does not read a hole, so too few votes must not establish one.
-        return votes < options.threshold() ? List.of(Extent.of(offset, length, Extent.Kind.DATA)) : agreed;
+        return reader.extents(offset, length);
     }
 
     @Override
     public boolean readNow(long offset, ByteBuffer target) throws BlockException {
-        List<QuorumChild> voters = children;
-        QuorumChild first = voters.getFirst();
-        return (options.readPattern() == ReadPattern.FIFO || voters.size() == 1)
-                && first.gate().readNow(offset, target);
+        return reader.readNow(offset, target);
     }
 
-    /// Declines with several children, because one might write while another declines.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        List<QuorumChild> voters = children;
-        return voters.size() == 1 && voters.getFirst().gate().writeNow(offset, source);
+        return cachedWrites.write(offset, source);
     }
 
     @Override
-    public void close() {}
-
-    /// Returns the children that are not write-only. Without any, it returns all, whose errors give the reason.
-    private List<QuorumChild> readers() {
-        List<QuorumChild> all = children;
-        List<QuorumChild> readable =
-                all.stream().filter(child -> !child.gate().isWriteOnly()).toList();
-        return readable.isEmpty() ? all : readable;
+    public long remeasure() {
+        return sizes.remeasure();
     }
 
-    private void readFirst(long offset, ByteBuffer target) throws BlockException {
-        int length = target.remaining();
-        List<QuorumChild> voters = readers();
-        for (int index = 0; ; index++) {
-            QuorumChild child = voters.get(index);
-            try {
-                child.gate().read(offset, target.duplicate());
-                target.position(target.limit());
-                return;
-            } catch (BlockException e) {
-                reportBad(Operation.READ, e.getMessage(), child, offset, length);
-                if (index == voters.size() - 1) {
-                    listener.accept(new QuorumEvent.Failure(name, offset, length));
-                    throw e;
-                }
-            }
-        }
+    @Override
+    public void resize(long bytes) throws BlockException {
+        sizes.resize(bytes);
     }
 
-    /// The first child reads into the target, and the others into temporary buffers.
-    private void readByVote(long offset, ByteBuffer target) throws BlockException {
-        int length = target.remaining();
-        List<QuorumChild> voters = readers();
-        List<ByteBuffer> answers = new ArrayList<>(List.of(target.slice()));
-        while (answers.size() < voters.size()) {
-            answers.add(ByteBuffer.allocate(length));
-        }
-        Ballot ballot = Ballot.hold(
-                voters,
-                (index, child) -> child.gate().read(offset, answers.get(index).duplicate()));
-        reportFailures(Operation.READ, ballot, offset, length);
-        List<@Nullable ByteBuffer> votes = new ArrayList<>(answers);
-        for (int index = 0; index < votes.size(); index++) {
-            if (ballot.failed(index)) {
-                votes.set(index, null);
-            }
-        }
-        int winner = ReadVote.winner(votes, options.threshold());
-        ByteBuffer majority =
-                winner >= 0 ? answers.get(winner) : ReadVote.bySector(votes, options.threshold(), offset, length);
-        if (ballot.successes() < options.threshold() || majority == null) {
-            if (ballot.successes() >= options.threshold()) {
-                for (QuorumChild child : voters) {
-                    faultsOf(child).markDamaged(offset, length);
-                    faultsOf(child)
-                            .report("took part in a vote without a winner, on %d bytes at offset %d"
-                                    .formatted(length, offset));
-                }
-            }
-            listener.accept(new QuorumEvent.Failure(name, offset, length));
-            throw ballot.successes() < options.threshold()
-                    ? ballot.mostCommonFailure().again()
-                    : disagreement(ballot, answers, offset);
-        }
-        for (int index = 0; index < voters.size(); index++) {
-            BlockException failure = ballot.failures().get(index);
-            if (index == winner || majority.equals(votes.get(index))) {
-                markIntact(voters.get(index), offset, length);
-            } else if (failure == null) {
-                outvoted(voters.get(index), offset, answers.get(index), majority);
-            } else if (failure.kind() == Kind.IO && options.rewriteCorrupted()) {
-                rewrite(voters.get(index), offset, majority);
-            }
-        }
-        if (winner == 0) {
-            target.position(target.limit());
-        } else {
-            target.put(majority.duplicate());
-        }
+    @Override
+    public void grow(long bytes) throws BlockException {
+        sizes.grow(bytes);
     }
 
-    private void outvoted(QuorumChild child, long offset, ByteBuffer own, ByteBuffer majority) {
-        ChildFaults known = faultsOf(child);
-        known.markDifferences(offset, own, majority);
-        known.report("was outvoted at offset %d%s"
-                .formatted(offset + own.mismatch(majority), options.rewriteCorrupted() ? "; rewriting it" : ""));
-        listener.accept(new QuorumEvent.ReportBad(Operation.READ, null, child.node(), offset, majority.remaining()));
-        if (options.rewriteCorrupted()) {
-            rewrite(child, offset, majority);
-        }
+    @Override
+    public boolean growsWithStaleData() {
+        return sizes.growsWithStaleData();
     }
 
-    /// Overwrites a damaged range of a child. The range counts as repaired only if it can be read back.
-    private void rewrite(QuorumChild child, long offset, ByteBuffer majority) {
-        int length = majority.remaining();
+    /// A quorum with state files flushes its children and records a clean stop.
+    @Override
+    public void close() {
+        if (isClosed.getAndSet(true)) {
+            return;
+        }
+        boolean isClean = upkeep.stop() && io.store.isStarted();
         try {
-            child.gate().write(offset, majority.duplicate(), WriteFlag.NONE);
-            ByteBuffer stored = ByteBuffer.allocate(length);
-            child.gate().read(offset, stored.duplicate());
-            if (stored.equals(majority)) {
-                faultsOf(child).markRepaired(offset, length);
+            if (isClean) {
+                flush();
             }
+        } catch (BlockException _) {
+            // The failure has been reported, and the next start recovers as after a crash.
+            isClean = false;
+        }
+        try {
+            membership.close(isClean);
         } catch (BlockException e) {
-            reportBad(Operation.WRITE, e.getMessage(), child, offset, length);
+            LoggerFactory.getLogger(QuorumDevice.class)
+                    .warn("{}: cannot close a child: {}", description(), e.getMessage());
         }
-    }
-
-    private void change(List<QuorumChild> voters, long offset, long length, Ballot.Vote vote) throws BlockException {
-        Ballot ballot = Ballot.hold(voters, vote);
-        reportFailures(Operation.WRITE, ballot, offset, length);
-        if (ballot.successes() < options.threshold() || !ballot.isReadable()) {
-            listener.accept(new QuorumEvent.Failure(name, offset, length));
-            throw ballot.mostCommonFailure().again();
-        }
-    }
-
-    private void reportFailures(Operation operation, Ballot ballot, long offset, long length) {
-        for (int index = 0; index < ballot.children().size(); index++) {
-            BlockException failure = ballot.failures().get(index);
-            if (failure != null) {
-                reportBad(operation, failure.getMessage(), ballot.children().get(index), offset, length);
-            } else if (operation == Operation.WRITE) {
-                markIntact(ballot.children().get(index), offset, length);
-            }
-        }
-    }
-
-    private void reportBad(Operation operation, String error, QuorumChild child, long offset, long length) {
-        faultsOf(child).markDamaged(offset, length);
-        faultsOf(child).report("failed: " + error);
-        listener.accept(new QuorumEvent.ReportBad(operation, error, child.node(), offset, length));
-    }
-
-    private BlockException disagreement(Ballot ballot, List<ByteBuffer> answers, long offset) {
-        int length = answers.getFirst().limit();
-        int differs = length;
-        ByteBuffer first = null;
-        for (int index = 0; index < answers.size(); index++) {
-            ByteBuffer answer = answers.get(index);
-            if (first == null) {
-                first = ballot.failed(index) ? null : answer;
-            } else if (!ballot.failed(index) && !answer.equals(first)) {
-                differs = Math.min(differs, first.mismatch(answer));
-            }
-        }
-        return BlockException.at(
-                Kind.IO,
-                this,
-                "read",
-                offset,
-                length,
-                "fewer than %d children agree; the first difference is at offset 0x%x"
-                        .formatted(options.threshold(), offset + differs));
-    }
-
-    private void checkChildren(List<QuorumChild> proposed) throws BlockException {
-        int count = proposed.size();
-        if (options.threshold() < 1 || options.threshold() > count) {
-            throw invalid("the vote threshold is %d, but must be between 1 and the number of children (%d)"
-                    .formatted(options.threshold(), count));
-        }
-        if (count > CHILDREN_MAX) {
-            throw invalid("a quorum can have at most %d children".formatted(CHILDREN_MAX));
-        }
-        if (proposed.stream().map(QuorumChild::node).distinct().count() != count) {
-            throw invalid("two children have the same name");
-        }
-        if (proposed.stream().anyMatch(child -> child.gate().size() != size)) {
-            List<String> sizes = proposed.stream()
-                    .map(child -> "%s has %d bytes"
-                            .formatted(child.gate().description(), child.gate().size()))
-                    .toList();
-            throw invalid("the children differ in size: %s; replace a truncated child with a copy of an intact one"
-                    .formatted(String.join(", ", sizes)));
-        }
-    }
-
-    private BlockException invalid(String reason) {
-        return new BlockException(Kind.INVALID, "%s: %s".formatted(description(), reason));
     }
 }

@@ -98,19 +98,20 @@ class QuorumDeviceTest extends BlockDeviceContract {
     @Test
     void a_child_counts_as_damaged_until_it_has_the_right_data() throws Exception {
         QuorumDevice quorum = quorum(QuorumOptions.voting(2), 3, SIZE);
-        QuorumChild child = quorum.children().getFirst();
         corrupt(0, 600);
         corrupt(0, 5000);
         DiskModel.read(quorum, 0, SIZE);
-        assertEquals(new ChildStatus(child.gate().description(), 1, 1024, 0), quorum.status(child));
+        assertEquals(1024, quorum.status().getFirst().damagedBytes());
+        assertEquals(1, quorum.status().getFirst().faults());
         quorum.zero(0, 4096, WriteFlag.NONE);
-        assertEquals(512, quorum.status(child).damagedBytes());
-        faults.getFirst().add(Fault.error(Kind.IO).on(Operation.FLUSH));
+        assertEquals(512, quorum.status().getFirst().damagedBytes());
+        var flushes = faults.getFirst().add(Fault.error(Kind.IO).on(Operation.FLUSH));
         quorum.flush();
-        assertEquals(SIZE, quorum.status(child).damagedBytes());
+        assertEquals(4096 + 512, quorum.status().getFirst().damagedBytes());
+        flushes.remove();
         DiskModel.read(quorum, 0, SIZE);
-        assertEquals(512, quorum.status(child).damagedBytes());
-        assertEquals(0, quorum.status(quorum.children().getLast()).faults());
+        assertEquals(512, quorum.status().getFirst().damagedBytes());
+        assertEquals(0, quorum.status().getLast().faults());
     }
 
     @Test
@@ -128,16 +129,15 @@ class QuorumDeviceTest extends BlockDeviceContract {
     @Test
     void an_unreadable_range_is_rewritten_and_counts_as_repaired_only_if_it_is_then_readable() throws Exception {
         QuorumDevice quorum = quorum(new QuorumOptions(2, QuorumOptions.ReadPattern.QUORUM, true), 3, SIZE);
-        QuorumChild child = quorum.children().getFirst();
         corrupt(0, 0);
         faults.getFirst().add(Fault.error(Kind.IO).on(Operation.READ).times(1));
         DiskModel.read(quorum, 0, 512);
         assertEquals(0, DiskModel.read(disks.getFirst(), 0, 1)[0]);
-        assertEquals(0, quorum.status(child).damagedBytes());
+        assertEquals(0, quorum.status().getFirst().damagedBytes());
 
         faults.getFirst().add(Fault.error(Kind.IO).on(Operation.READ));
         DiskModel.read(quorum, 0, 512);
-        assertEquals(512, quorum.status(child).damagedBytes());
+        assertEquals(512, quorum.status().getFirst().damagedBytes());
     }
 
     @Test

@@ -88,7 +88,7 @@ record QuorumCheck(long damagedSectors, long repairedSectors) {
                         "ERROR %d sectors have no majority and were not changed; overwrite them, or restore a backup%n",
                         undecided);
             }
-            return report(children.stream().map(voting::status).toList());
+            return report(voting.status());
         }
     }
 
@@ -139,7 +139,7 @@ record QuorumCheck(long damagedSectors, long repairedSectors) {
     private static long print(String format, ChildStatus child, long bytes) {
         long sectors = Math.ceilDiv(bytes, SECTOR_BYTES);
         if (sectors > 0) {
-            System.err.printf(format, child.file(), sectors);
+            System.err.printf(format, child.child().gate().description(), sectors);
         }
         return sectors;
     }

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.store;
 
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.file.ImageIdentity;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.Disks.Disk;
 import dev.lockstep.colo.machine.DiskIdentity;
@@ -8,7 +9,6 @@ import dev.lockstep.image.StoredFile;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.attribute.BasicFileAttributes;
 import java.nio.file.attribute.FileTime;
 import java.time.Instant;
 import java.time.format.DateTimeParseException;
@@ -41,8 +41,6 @@ public final class DiskMarks {
     /// A line with a virtual size and the disk's name. The largest size of a disk counts.
     private static final Pattern SIZE = Pattern.compile("size (\\d{1,18}) bytes ?(.*)");
 
-    private static final Pattern DEVICE_NUMBER = Pattern.compile("\\(dev=\\p{XDigit}+,");
-
     /// The marks of one disk.
     ///
     /// @param prefix the disk's name and a colon, if it has a name
@@ -59,9 +57,6 @@ public final class DiskMarks {
             @Nullable FileTime modified,
             boolean hasBirthTime) {}
 
-    /// The sysfs files that identify a logical volume, or a SCSI, NVMe or virtual disk.
-    private static final List<String> SERIALS = List.of("dm/uuid", "wwid", "device/wwid", "serial", "device/serial");
-
     private final List<Marks> disks;
 
     private DiskMarks(List<Marks> disks) {
@@ -74,7 +69,7 @@ public final class DiskMarks {
         for (Disk disk : disks.all()) {
             String prefix = disk.name().isEmpty() ? "" : disk.name() + ": ";
             Path file = disk.file();
-            List<String> lines = (file == null ? elsewhere(disk) : of(file))
+            List<String> lines = (file == null ? elsewhere(disk) : ImageIdentity.lines(file))
                     .stream().map(prefix::concat).toList();
             boolean regular = file != null && Files.isRegularFile(file);
             all.add(new Marks(
@@ -83,10 +78,7 @@ public final class DiskMarks {
                     lines.getFirst(),
                     lines.subList(1, lines.size()),
                     modified(disk),
-                    regular
-                            && file != null
-                            && (hasBirthTime(file)
-                                    || hasBirthTime(file.toRealPath().resolve("..")))));
+                    regular && file != null && ImageIdentity.reportsBirthTime(file)));
         }
         return new DiskMarks(all);
     }
@@ -94,11 +86,6 @@ public final class DiskMarks {
     private static @Nullable FileTime modified(Disk disk) throws IOException {
         Path file = disk.file();
         return file != null && Files.isRegularFile(file) ? Files.getLastModifiedTime(file) : null;
-    }
-
-    static boolean hasBirthTime(Path path) throws IOException {
-        BasicFileAttributes attributes = Files.readAttributes(path.normalize(), BasicFileAttributes.class);
-        return !attributes.creationTime().equals(attributes.lastModifiedTime());
     }
 
     /// Returns the lines that identify the disks.
@@ -174,7 +161,7 @@ public final class DiskMarks {
     /// Returns the damage if a disk that a lock file describes is smaller than it was.
     Optional<String> findTruncation(List<String> lockFile, List<OptionalLong> recorded, List<Long> sizes) {
         List<String> stored =
-                lockFile.stream().map(DiskMarks::withoutDeviceNumber).toList();
+                lockFile.stream().map(ImageIdentity::withoutDeviceNumber).toList();
         return IntStream.range(0, disks.size())
                 .filter(index -> sizes.get(index) != UNKNOWN_SIZE
                         && sizes.get(index) < recorded.get(index).orElse(0)
@@ -218,7 +205,7 @@ public final class DiskMarks {
     /// @param sizes the virtual size of each disk. A disk that has grown may have been modified
     DiskIdentity compare(List<String> lockFile, List<Long> sizes) {
         List<String> stored =
-                lockFile.stream().map(DiskMarks::withoutDeviceNumber).toList();
+                lockFile.stream().map(ImageIdentity::withoutDeviceNumber).toList();
         DiskIdentity worst = DiskIdentity.SAME;
         int previous = -1;
         for (int index = 0; index < disks.size(); index++) {
@@ -231,7 +218,7 @@ public final class DiskMarks {
             // The write-intent bitmap depends on the order of the disks.
             int position = stored.indexOf(
                     identity == DiskIdentity.SAME
-                            ? withoutDeviceNumber(disk.proofs().getFirst())
+                            ? ImageIdentity.withoutDeviceNumber(disk.proofs().getFirst())
                             : disk.place());
             if (identity == DiskIdentity.UNKNOWN || position < previous) {
                 worst = DiskIdentity.UNKNOWN;
@@ -243,7 +230,7 @@ public final class DiskMarks {
 
     private static DiskIdentity compare(Marks disk, List<String> stored) {
         List<String> missing = disk.proofs().stream()
-                .map(DiskMarks::withoutDeviceNumber)
+                .map(ImageIdentity::withoutDeviceNumber)
                 .filter(proof -> !stored.contains(proof))
                 .toList();
         if (!disk.proofs().isEmpty() && missing.isEmpty()) {
@@ -283,10 +270,6 @@ public final class DiskMarks {
         return storedSize.matches("\\d{1,18}") && Long.parseLong(storedSize) < size;
     }
 
-    private static String withoutDeviceNumber(String line) {
-        return DEVICE_NUMBER.matcher(line).replaceFirst("(");
-    }
-
     @Override
     public String toString() {
         return disks.stream().map(marks -> marks.disk().image()).collect(Collectors.joining(", "));
@@ -297,29 +280,6 @@ public final class DiskMarks {
             return List.of("disk " + disk.image());
         }
         return StoredFile.marks(disk.place()).stream().map("disk "::concat).toList();
-    }
-
-    private static List<String> of(Path disk) throws IOException {
-        String place = "disk " + disk.toAbsolutePath().normalize();
-        if (Files.isRegularFile(disk)) {
-            BasicFileAttributes file = Files.readAttributes(disk, BasicFileAttributes.class);
-            return List.of(place, "file " + file.fileKey(), "made " + file.creationTime());
-        }
-        for (String name : Files.exists(disk) ? SERIALS : List.<String>of()) {
-            Path serial = Path.of("/sys/dev/block", number(disk), name);
-            if (Files.isReadable(serial) && !Files.readString(serial).isBlank()) {
-                return List.of(place, "device " + Files.readString(serial).strip());
-            }
-        }
-        return List.of(place);
-    }
-
-    /// Major and minor number, as Linux packs them.
-    private static String number(Path disk) throws IOException {
-        long device = (long) Files.getAttribute(disk, "unix:rdev");
-        long major = (device >> 8 & 0xfff) | (device >> 32 & ~0xfffL);
-        long minor = (device & 0xff) | (device >> 12 & 0xffffff00L);
-        return major + ":" + minor;
     }
 
     /// Returns when one of the regular files was last modified before the marks were read; 0 if there is none.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.store;
 
+import dev.lockstep.block.file.ImageIdentity;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -23,8 +24,7 @@ final class Relocation {
     Relocation(Path lockFile) throws IOException {
         this.lockFile = lockFile;
         String inode = Files.getAttribute(lockFile, "unix:ino").toString();
-        identity = DiskMarks.hasBirthTime(lockFile)
-                        || DiskMarks.hasBirthTime(lockFile.toRealPath().resolve(".."))
+        identity = ImageIdentity.reportsBirthTime(lockFile)
                 ? List.of(inode, attributes(lockFile).creationTime().toString())
                 : List.of(inode);
     }

@@ -9,6 +9,7 @@ import dev.lockstep.block.job.LiveOptions;
 import dev.lockstep.block.job.LiveOptions.Requests;
 import dev.lockstep.block.job.MirrorOptions;
 import dev.lockstep.block.job.MirrorWork;
+import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.control.blockjob.TargetImages.Target;
 import dev.lockstep.control.command.ActionKind;
 import dev.lockstep.control.command.Argument;
@@ -278,7 +279,14 @@ public final class CopyCommands {
                                                 + " abrupt change of visible data")
                                         .formatted(replaced.name(), node.name()));
                     }
-                    return target.completion().of(change, node);
+                    Node complete = target.completion().of(change, node);
+                    for (Node below : names.graph().nodes()) {
+                        if (replaced != null && below.bare() instanceof QuorumDevice quorum && shows(source, below)) {
+                            quorum.expectMirror(complete.device());
+                            change.orElse(() -> quorum.expectMirror(null));
+                        }
+                    }
+                    return complete;
                 });
         jobs.start(
                 id,

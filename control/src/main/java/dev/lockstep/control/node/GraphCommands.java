@@ -7,7 +7,7 @@ import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.quorum.QuorumChild;
+import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -16,7 +16,7 @@ import dev.lockstep.control.lookup.Names;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
-import java.util.Map;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// The commands that query the graph and change a quorum's children.
@@ -101,9 +101,10 @@ public final class GraphCommands {
         Gate edge = graph.connect(node, user, new Access(false, Access.Sharing.USERS_ALONE));
         boolean added = false;
         try (Change change = graph.change(Drain.TIMEOUT, parent)) {
-            String role = freeRole(parent.children());
-            quorum.addChild(new QuorumChild(node.name(), edge));
-            change.addChild(parent, role, edge);
+            QuorumEdge source = QuorumEdge.connected(graph, parent, edge);
+            change.addChild(parent, source.role(), edge);
+            quorum.add(source);
+            change.refresh(parent);
             change.commit();
             added = true;
         } finally {
@@ -113,29 +114,32 @@ public final class GraphCommands {
         }
     }
 
-    private static String freeRole(Map<String, Gate> children) {
-        int index = 0;
-        while (children.containsKey("children." + index)) {
-            index++;
-        }
-        return "children." + index;
-    }
-
     private void remove(Node parent, QuorumDevice quorum, String child) throws QmpException, BlockException {
+        // A missing child has only its source, and one that a program has added has only its edge.
         Gate edge = parent.children().get(child);
-        Node node = edge == null ? null : graph.target(edge);
-        if (edge == null || node == null) {
-            throw new QmpException("Node '%s' does not have child '%s'".formatted(parent.name(), child));
-        }
+        Optional<QuorumEdge> source = QuorumEdge.of(quorum).stream()
+                .filter(it -> it.role().equals(child))
+                .findFirst();
+        String name = source.map(it -> quorum.children().get(quorum.sources().indexOf(it)))
+                .or(() -> quorum.children().stream()
+                        .filter(it -> it.gate().equals(edge))
+                        .findFirst())
+                .orElseThrow(
+                        () -> new QmpException("Node '%s' does not have child '%s'".formatted(parent.name(), child)))
+                .node();
+        quorum.prepareRemoval(name);
         try (Change change = graph.change(Drain.TIMEOUT, parent)) {
-            Gate _ = change.removeChild(parent, child);
-            for (QuorumChild each : quorum.children()) {
-                if (each.gate().equals(edge)) {
-                    quorum.removeChild(each.node());
-                }
+            if (parent.children().containsKey(child)) {
+                Gate _ = change.removeChild(parent, child);
             }
+            quorum.removeChild(name);
+            change.refresh(parent);
             change.commit();
         }
-        graph.disconnect(edge);
+        if (source.isPresent()) {
+            boolean _ = source.get().close();
+        } else if (edge != null) {
+            graph.disconnect(edge);
+        }
     }
 }

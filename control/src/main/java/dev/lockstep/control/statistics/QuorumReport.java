@@ -15,8 +15,8 @@ record QuorumReport(Graph graph) {
         ArrayNode all = Json.array();
         for (Node node : graph.nodes()) {
             if (node.bare() instanceof QuorumDevice quorum) {
-                for (QuorumChild child : quorum.children()) {
-                    ChildStatus status = quorum.status(child);
+                for (ChildStatus status : quorum.status()) {
+                    QuorumChild child = status.child();
                     all.addObject()
                             .put("quorum", node.name())
                             .put("node-name", child.currentName(graph))

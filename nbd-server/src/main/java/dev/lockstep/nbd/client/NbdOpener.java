@@ -86,7 +86,17 @@ public record NbdOpener(Function<String, @Nullable TlsCredentials> credentials, 
         String context = options.textOrNull("x-dirty-bitmap");
         RemoteOptions complete = context == null ? remote : remote.withAllocation(context);
         if (options.has("uri") || type(server) != Type.FD) {
-            return () -> RemoteDevice.open(complete);
+            return new Opening() {
+                @Override
+                public RemoteDevice open() throws BlockException {
+                    return RemoteDevice.open(complete);
+                }
+
+                @Override
+                public String address() {
+                    return complete.uri().format();
+                }
+            };
         }
         if (!complete.timeouts().reconnectDelay().isZero()
                 || !complete.timeouts().openTimeout().isZero()

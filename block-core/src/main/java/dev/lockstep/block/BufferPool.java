@@ -1,6 +1,5 @@
-package dev.lockstep.colo.node;
+package dev.lockstep.block;
 
-import dev.lockstep.block.CopyBuffers;
 import java.nio.ByteBuffer;
 import java.util.Deque;
 import java.util.Map;
@@ -9,7 +8,9 @@ import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// Page-aligned direct buffers in sizes that are powers of two. It keeps at most 64 MiB. Thread-safe.
-final class BufferPool {
+///
+/// @hidden
+public final class BufferPool {
     private static final long KEPT_BYTES_MAX = 64 << 20;
     private static final int SMALLEST_BYTES = 4096;
 
@@ -17,7 +18,7 @@ final class BufferPool {
     private final AtomicLong keptBytes = new AtomicLong();
 
     /// Returns a buffer whose limit is `bytes`.
-    ByteBuffer take(int bytes) {
+    public ByteBuffer take(int bytes) {
         int capacity = Math.max(SMALLEST_BYTES, Integer.highestOneBit(bytes - 1) << 1);
         ByteBuffer kept = listOf(capacity).pollFirst();
         if (kept == null) {
@@ -28,7 +29,7 @@ final class BufferPool {
     }
 
     /// Takes back a buffer that nothing uses any more.
-    void release(ByteBuffer buffer) {
+    public void release(ByteBuffer buffer) {
         if (keptBytes.addAndGet(buffer.capacity()) <= KEPT_BYTES_MAX) {
             listOf(buffer.capacity()).addFirst(buffer);
         } else {

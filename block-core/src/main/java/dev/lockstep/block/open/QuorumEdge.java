@@ -1,0 +1,327 @@
+package dev.lockstep.block.open;
+
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.TruncationGuard;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.graph.StalledEdges;
+import dev.lockstep.block.quorum.ChildSource;
+import dev.lockstep.block.quorum.QuorumChild;
+import dev.lockstep.block.quorum.QuorumDevice;
+import java.io.UncheckedIOException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// The edge from a quorum to one child. The quorum itself opens it, so that it can start without the child, and
+/// reconnect or replace it later. Nodes that the edge has opened close with it. Thread-safe.
+///
+/// @hidden
+public final class QuorumEdge implements ChildSource {
+    private static final Set<String> LOCAL_DRIVERS = Set.of("file", "host_device");
+    private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(10);
+
+    /// Reads the child's options again, because a plan can be opened only once.
+    @FunctionalInterface
+    interface Description {
+        Edge.Target read() throws BlockException;
+    }
+
+    /// Opens a failed node again that the quorum only refers to.
+    @FunctionalInterface
+    public interface Reopener {
+        void reopen(Node node) throws BlockException;
+    }
+
+    /// What the edges of one quorum share.
+    static final class Parent {
+        private final Access access;
+        private final Inherited inherited;
+        private final Set<String> drivers;
+        private final String user;
+        private final boolean guardsLength;
+        private volatile @Nullable Graph graph;
+        private volatile @Nullable Node node;
+        private volatile Reopener reopener = _ -> {};
+
+        /// @param guardsLength whether files are checked for truncation, because no vote would notice it
+        Parent(Access access, Inherited inherited, Set<String> drivers, String name, boolean guardsLength) {
+            this.access = access;
+            this.inherited = inherited;
+            this.drivers = drivers;
+            this.guardsLength = guardsLength;
+            user = name.isEmpty() ? "a new quorum node" : "node '%s'".formatted(name);
+        }
+    }
+
+    /// A file name or a URI.
+    private record Place(String name, boolean isLocal) {}
+
+    private final Parent parent;
+    private final Description description;
+    private final Edge.Target target;
+    private final AtomicReference<@Nullable Gate> edge = new AtomicReference<>();
+    private volatile String role;
+    private volatile Place lastPlace;
+    private volatile Map<Node, Options> opened = Map.of();
+    private final AtomicBoolean isOpened = new AtomicBoolean();
+    private volatile boolean isClosed;
+
+    QuorumEdge(Parent parent, String role, Description description) throws BlockException {
+        this.parent = parent;
+        this.role = role;
+        this.description = description;
+        target = description.read();
+        lastPlace = placeOf(target, role);
+    }
+
+    /// Returns the edge to a new child of a quorum.
+    public static QuorumEdge beside(Graph graph, Node quorum, Registry registry, Options child) throws BlockException {
+        Parent parent = parentOf(graph, quorum);
+        return new QuorumEdge(
+                parent, freeRole(quorum), () -> new Edge.Described(registry.plan(child, parent.inherited)));
+    }
+
+    /// Returns the edge to a new child that the caller has connected, and gives to the quorum's node itself.
+    public static QuorumEdge connected(Graph graph, Node quorum, Gate gate) throws BlockException {
+        String name = Objects.requireNonNull(graph.target(gate)).name();
+        QuorumEdge made = new QuorumEdge(parentOf(graph, quorum), freeRole(quorum), () -> new Edge.Named(name));
+        made.edge.set(gate);
+        return made;
+    }
+
+    /// Sets how a quorum reopens the children that were given by their node names.
+    public static void setReopener(QuorumDevice quorum, Reopener reopener) {
+        of(quorum).forEach(it -> it.parent.reopener = reopener);
+    }
+
+    /// Returns the edges of a quorum, including those to missing children.
+    public static List<QuorumEdge> of(QuorumDevice quorum) {
+        return quorum.sources().stream()
+                .filter(QuorumEdge.class::isInstance)
+                .map(QuorumEdge.class::cast)
+                .toList();
+    }
+
+    private static Parent parentOf(Graph graph, Node quorum) {
+        Parent parent = of((QuorumDevice) quorum.bare()).stream()
+                .map(it -> it.parent)
+                .findFirst()
+                .orElse(new Parent(
+                        new Access(false, Access.Sharing.USERS_ALONE),
+                        Inherited.NOTHING,
+                        Set.of(),
+                        quorum.name(),
+                        false));
+        parent.graph = graph;
+        parent.node = quorum;
+        return parent;
+    }
+
+    private static String freeRole(Node quorum) {
+        Set<String> used = new HashSet<>(quorum.children().keySet());
+        of((QuorumDevice) quorum.bare()).forEach(it -> used.add(it.role));
+        return IntStream.rangeClosed(0, used.size())
+                .mapToObj(index -> "children." + index)
+                .filter(it -> !used.contains(it))
+                .findFirst()
+                .orElseThrow();
+    }
+
+    /// Returns the name of the edge, such as `children.1`.
+    public String role() {
+        return role;
+    }
+
+    /// Called before the quorum is opened. A node that is given by name is connected at once, since it cannot be
+    /// missing.
+    void attach(Graph graph) throws BlockException {
+        parent.graph = graph;
+        if (target instanceof Edge.Named(String name)) {
+            edge.set(graph.connect(Opened.named(graph, name), parent.user, role, parent.access));
+        }
+    }
+
+    /// Called once the quorum has a node. Returns the options of the nodes that were opened for the child.
+    Map<Node, Options> adopt(Node quorum) {
+        parent.node = quorum;
+        Gate gate = edge.get();
+        if (gate != null) {
+            graph().adopt(quorum, role, gate);
+        }
+        return opened;
+    }
+
+    private Graph graph() {
+        return Objects.requireNonNull(parent.graph);
+    }
+
+    private @Nullable Node node() {
+        Gate gate = edge.get();
+        return gate == null ? null : graph().target(gate);
+    }
+
+    @Override
+    public String name() {
+        return place().name;
+    }
+
+    @Override
+    public @Nullable Path file() {
+        Place place = place();
+        return place.isLocal && !place.name.startsWith("/dev/fdset/") ? Path.of(place.name) : null;
+    }
+
+    /// A job may have put another node behind the edge.
+    private Place place() {
+        Node node = node();
+        while (node != null) {
+            Gate below = node.children().getOrDefault("file", node.children().get("image"));
+            if (below == null) {
+                lastPlace = new Place(
+                        node.filename().isEmpty() ? node.device().description() : node.filename(),
+                        LOCAL_DRIVERS.contains(node.driver()));
+            }
+            node = below == null ? null : graph().target(below);
+        }
+        return lastPlace;
+    }
+
+    private static Place placeOf(Edge.Target target, String role) {
+        return target instanceof Edge.Described(Plan plan) ? placeOf(plan, role) : new Place(role, false);
+    }
+
+    private static Place placeOf(Plan plan, String role) {
+        return switch (plan) {
+            case Plan.OrReadOnly either -> placeOf(either.writable(), role);
+            case Plan.Guessed guessed -> placeOf(guessed.file().target(), role);
+            case Plan.Known known ->
+                known.edges().stream()
+                        .filter(Edge::isPrimary)
+                        .findFirst()
+                        .map(it -> placeOf(it.target(), role))
+                        .orElseGet(() -> new Place(
+                                Stream.of(known.filename(), known.opening().address())
+                                        .filter(it -> !it.isEmpty())
+                                        .findFirst()
+                                        .orElse(role),
+                                LOCAL_DRIVERS.contains(known.driver())));
+        };
+    }
+
+    @Override
+    public QuorumChild open() throws BlockException {
+        Node present = node();
+        boolean wasOpened = isOpened.getAndSet(true);
+        // A passed socket or a disk in memory cannot be opened twice.
+        boolean hasAddress = !placeOf(target, "").name.isEmpty();
+        if (present == null
+                ? hasAddress || !wasOpened
+                : (hasAddress
+                        && opened.containsKey(present)
+                        && graph().users(present).size() == 1)) {
+            try {
+                boolean _ = disconnect();
+            } catch (BlockException _) {
+                // A failed child is expected to fail to close.
+            }
+            connect();
+        } else if (wasOpened && present != null && !opened.containsKey(present)) {
+            parent.reopener.reopen(present);
+        }
+        Node node = node();
+        Gate gate = edge.get();
+        if (isClosed || node == null || gate == null) {
+            boolean _ = disconnect();
+            throw new BlockException(Kind.GONE, name() + " has been closed");
+        }
+        return new QuorumChild(node.name(), node.filtered(gate));
+    }
+
+    private void connect() throws BlockException {
+        if (isClosed || !(description.read() instanceof Edge.Described(Plan plan))) {
+            return;
+        }
+        ScopedValue.CallableOp<Opened, BlockException> opening = () -> Opened.openChild(graph(), parent.drivers, plan);
+        try (Opened nodes = parent.guardsLength ? TruncationGuard.guardingOnOpen(opening) : opening.call()) {
+            edge.set(graph().connect(nodes.root(), parent.user, role, parent.access));
+            opened = nodes.leaveToUsers();
+        }
+        Node quorum = parent.node;
+        if (quorum != null) {
+            var _ = adopt(quorum);
+        }
+    }
+
+    @Override
+    public boolean close() throws BlockException {
+        isClosed = true;
+        return disconnect();
+    }
+
+    private boolean disconnect() throws BlockException {
+        Place _ = place();
+        Node node = node();
+        Gate gate = edge.getAndSet(null);
+        Node quorum = parent.node;
+        if (gate == null || node == null) {
+            return false;
+        }
+        if (quorum != null) {
+            graph().release(quorum, gate);
+        }
+        var cause = new BlockException(Kind.GONE, name() + " has left its quorum");
+        StalledEdges.reject(gate, cause);
+        AbandonableCalls.Call closing = () -> {
+            try {
+                graph().disconnect(gate);
+            } catch (UncheckedIOException e) {
+                throw new BlockException(Kind.IO, String.valueOf(e.getMessage()), e);
+            }
+        };
+        if (gate.inFlight() == 0) {
+            closing.run();
+            return node.driver().equals("raw")
+                    || LOCAL_DRIVERS.contains(node.driver())
+                    || !graph().nodes().contains(node);
+        }
+        boolean isAborted = false;
+        for (Node below : graph().nodes()) {
+            if (graph().isAbove(node, below) && below.bare() instanceof Abortable remote) {
+                remote.abort(cause);
+                isAborted = true;
+            }
+        }
+        try {
+            new AbandonableCalls().run(isAborted ? CLOSE_TIMEOUT : Duration.ZERO, closing);
+        } catch (BlockException _) {
+            // The child stays open and locked until its requests have returned.
+        }
+        return false;
+    }
+
+    @Override
+    public void succeed(ChildSource previous) {
+        Gate gate = edge.get();
+        Node quorum = parent.node;
+        if (previous instanceof QuorumEdge old && gate != null && quorum != null) {
+            graph().release(quorum, gate);
+            role = old.role;
+            graph().adopt(quorum, role, gate);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.file.ImageIdentity;
+import dev.lockstep.block.graph.Gate;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Objects;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// What was found when a child was opened.
+///
+/// @param image as it was before it was opened, since a format may write then
+/// @param failure why it could not be opened; null if it is open
+/// @param isBlank whether it has no data
+/// @param copy the place for the state beside it; null if there is none
+/// @param state what that file holds
+record Arrival(
+        Voter voter,
+        Voter.Image image,
+        @Nullable BlockException failure,
+        boolean isBlank,
+        @Nullable StateCopy copy,
+        StateCopy.Contents state) {
+    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+
+    /// Opens a child, which stays offline.
+    ///
+    /// @param mayHang whether to stop waiting after the time-out
+    /// @throws BlockException if a later release has written its state
+    static Arrival open(ChildIo io, Voter voter, boolean mayHang) throws BlockException {
+        AtomicReference<Voter.Image> image = new AtomicReference<>(voter.image);
+        AtomicBoolean isBlank = new AtomicBoolean();
+        Participant.Probe opening = () -> {
+            Voter.Image before = identify(voter);
+            voter.use(voter.source.open());
+            image.set(voter.source.file() == null ? identify(voter) : before);
+            isBlank.set(io.settings.keepsState() && isBlank(voter.child().gate()));
+        };
+        BlockException failure = null;
+        try {
+            if (mayHang) {
+                voter.probe(io.settings.ioTimeout(), () -> Participant.onPlatformThread(opening));
+            } else {
+                opening.run();
+            }
+        } catch (IOException e) {
+            failure = Participant.asBlockException(e);
+        }
+        StateCopy copy = placeForState(io, voter, failure == null);
+        StateCopy.Contents state = copy == null || voter.isHung() ? StateCopy.Contents.NONE : readState(io, copy);
+        return new Arrival(voter, Objects.requireNonNull(image.get()), failure, isBlank.get(), copy, state);
+    }
+
+    /// Returns what is at a child's place now. It may hang.
+    static Voter.Image identify(Voter voter) throws IOException {
+        Path file = voter.source.file();
+        return new Voter.Image(
+                Voter.placeOf(voter.source),
+                file == null ? voter.child().gate().description() : ImageIdentity.of(file),
+                file != null && Files.isRegularFile(file)
+                        ? Files.getLastModifiedTime(file).toString()
+                        : "");
+    }
+
+    static @Nullable StateCopy placeForState(ChildIo io, Voter voter, boolean isOpen) {
+        Path file = voter.source.file();
+        if (!io.settings.keepsState()
+                || file == null
+                || voter.isWriteOnly()
+                || (isOpen && !Files.isRegularFile(file))) {
+            return null;
+        }
+        try {
+            file = isOpen ? file.toRealPath() : file;
+        } catch (IOException _) {
+            // The file has just been deleted, which the upkeep reports.
+        }
+        return new StateCopy(Path.of(file + StateCopy.SUFFIX), io.store.decorator);
+    }
+
+    /// Reads a state file. One that cannot be read counts as empty, unless it is the only one.
+    static StateCopy.Contents readState(ChildIo io, StateCopy copy) throws BlockException {
+        AtomicReference<StateCopy.Contents> contents = new AtomicReference<>();
+        try {
+            copy.probe(io.settings.ioTimeout(), () -> Participant.onPlatformThread(() -> contents.set(copy.read())));
+            return Objects.requireNonNull(contents.get());
+        } catch (BlockException e) {
+            if (e.kind() == Kind.UNSUPPORTED || copy.equals(io.store.named)) {
+                throw io.invalid("cannot read the state file %s: %s".formatted(copy, e.getMessage()));
+            }
+            if (!io.store.isStarted()) {
+                LOG.warn("cannot read the quorum's state file {}: {}", copy, e.getMessage());
+            }
+            return StateCopy.Contents.NONE;
+        }
+    }
+
+    private static boolean isBlank(Gate gate) {
+        try {
+            for (long at = 0; at < gate.size(); ) {
+                Extent extent = ExtentLimit.first(gate, at, gate.size() - at);
+                if (extent.kind() == Extent.Kind.DATA) {
+                    return false;
+                }
+                at = extent.end();
+            }
+            return true;
+        } catch (BlockException _) {
+            return false;
+        }
+    }
+
+    boolean isOpen() {
+        return failure == null;
+    }
+
+    long size() {
+        return voter.child().gate().size();
+    }
+
+    /// Whether a record lists this image, modified or not.
+    boolean isListedIn(StateRecord record) {
+        return isOpen()
+                && record.children().stream()
+                        .anyMatch(it -> it.image().identity().equals(image.identity()));
+    }
+}

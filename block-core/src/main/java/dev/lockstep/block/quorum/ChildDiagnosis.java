@@ -1,0 +1,57 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.quorum.ChildStatus.State;
+
+/// Derives the status of a child, with advice for the operator.
+final class ChildDiagnosis {
+    private static final String REPAIR = "run `lockstep quorum verify --repair`";
+
+    private ChildDiagnosis() {}
+
+    /// The caller holds the lock of the [Ledger].
+    static ChildStatus of(ChildIo io, Voter voter) {
+        long outdated = voter.missed.count();
+        long damaged = outdated + voter.damaged.without(voter.missed).count();
+        BlockException offline = voter.offline;
+        BlockException failure = offline == null ? voter.failure : offline;
+        String remedy = "Repair its storage%s, or run `lockstep quorum replace`"
+                .formatted(io.settings.resyncs() ? "" : " and " + REPAIR);
+        State state = State.FAILED;
+        String problem = null;
+        if (voter.isDisplaced && offline == null) {
+            problem =
+                    "the file of this quorum child has been deleted, moved or replaced. Put it back, or run `lockstep quorum replace`";
+        } else if (failure != null) {
+            state = offline == null ? State.FAILED : State.OFFLINE;
+            problem = "this quorum child %s: %s. %s"
+                    .formatted(offline == null ? "has failed" : "is offline", failure.getMessage(), remedy);
+        } else if (io.settings.writes()
+                && io.isRedundant()
+                && voter.child().gate().capabilities().readOnly()) {
+            problem = "this quorum child is read-only. " + remedy;
+        } else if (outdated > 0) {
+            state = State.OUTDATED;
+            problem = "%d bytes of this quorum child %s; %s%s"
+                    .formatted(
+                            outdated,
+                            voter.isChanged ? "are unverified, because it was exchanged or modified" : "are outdated",
+                            io.settings.resyncs() ? "if the resync does not reduce them, " : "",
+                            REPAIR);
+        } else if (damaged > 0) {
+            state = State.DAMAGED;
+            problem = "%d bytes of this quorum child are damaged; repair or replace it".formatted(damaged);
+        } else {
+            state = io.ledger.nextUnsettled(0).first() < io.ledger.size() ? State.RECONCILING : State.IN_SYNC;
+        }
+        return new ChildStatus(
+                voter.child(),
+                voter.source.name(),
+                state,
+                voter.faults.get(),
+                damaged,
+                outdated,
+                voter.repairedBytes.get(),
+                problem);
+    }
+}

@@ -1,0 +1,213 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.BufferPool;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReferenceArray;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+
+/// Sends requests to the children of a quorum, and reports and records their failures. Thread-safe.
+final class ChildIo {
+    /// The buffers of calls that may outlive their requests.
+    static final BufferPool BUFFERS = new BufferPool();
+
+    final String name;
+    final QuorumSettings settings;
+    final Ledger ledger = new Ledger();
+    final StateStore store;
+
+    /// Orders overlapping requests. A change of the children locks everything.
+    final RangeLock locks = new RangeLock();
+
+    volatile Consumer<QuorumEvent> listener;
+
+    /// Called when there may be work for the [Upkeep].
+    volatile Runnable onFault = () -> {};
+
+    ChildIo(String name, QuorumSettings settings, Consumer<QuorumEvent> listener, StateCopy.Decorator decorator) {
+        this.name = name;
+        this.settings = settings;
+        this.listener = listener;
+        store = new StateStore(settings, ledger, decorator);
+    }
+
+    String description() {
+        return name.isEmpty() ? "quorum" : "quorum " + name;
+    }
+
+    BlockException invalid(String reason) {
+        return new BlockException(Kind.INVALID, "%s: %s".formatted(description(), reason));
+    }
+
+    RangeLock.Hold lockAll() {
+        return locks.exclusive(0, Long.MAX_VALUE);
+    }
+
+    /// Whether another child could serve instead of one that hangs.
+    boolean isRedundant() {
+        return ledger.voters().size() > 1;
+    }
+
+    /// Runs a request, whose failures are reported for a range.
+    Ballot<Voter> hold(
+            List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
+        Ballot<Voter> ballot = Ballot.hold(asked, enough, isRedundant() ? settings.ioTimeout() : null, call);
+        for (int index = 0; index < asked.size(); index++) {
+            BlockException failure = ballot.failure(index);
+            if (failure != null && !ballot.wasSkipped(index)) {
+                report(asked.get(index), operation, failure, offset, length);
+            }
+        }
+        return ballot;
+    }
+
+    void report(Voter voter, Operation operation, BlockException failure, long offset, long length) {
+        boolean isTracked = isRedundant() && !voter.isWriteOnly();
+        if (operation == Operation.FLUSH
+                || (isTracked && (operation == Operation.WRITE || failure.kind() != Kind.IO))) {
+            voter.failure = failure;
+        } else {
+            ledger.setDamaged(voter, offset, offset + length, true);
+        }
+        voter.report("failed: " + failure.getMessage());
+        listener.accept(new QuorumEvent.ReportBad(
+                operation, failure.getMessage(), voter.child().node(), offset, length));
+        onFault.run();
+    }
+
+    /// Runs a write or a zero request on all children. The caller holds the lock of the range.
+    ///
+    /// @return whether the request's buffer is free
+    boolean change(long offset, long length, boolean isDurable, Ballot.Call<Voter> call) throws BlockException {
+        long end = offset + length;
+        store.intend(offset, length);
+        long losses = ledger.losses();
+        Ballot<Voter> ballot = hold(ledger.all(), settings.threshold(), Operation.WRITE, offset, length, call);
+        List<Voter> writers = ballot.succeeded();
+        try {
+            if (writers.size() < settings.threshold()) {
+                throw failure(ballot);
+            }
+            List<Voter> outdated = ledger.outdated(writers, offset, end);
+            boolean needsOutdated =
+                    writers.stream().filter(it -> !it.isWriteOnly()).count() - outdated.size() < settings.threshold();
+            if (!outdated.isEmpty() && (needsOutdated || !settings.resyncs())) {
+                List<Voter> flushed = isDurable
+                        ? outdated
+                        : flush(outdated, needsOutdated ? 1 : 0).succeeded();
+                flushed.forEach(it -> ledger.makeCurrent(it, RangeSet.of(offset, end)));
+                if (needsOutdated) {
+                    ledger.mark(() -> {});
+                }
+            }
+            if (!ledger.commitWrite(writers, offset, end, isDurable, losses)) {
+                throw failure(ballot);
+            }
+            if (writers.size() < ledger.all().size() || !outdated.isEmpty() || losses != ledger.losses()) {
+                store.storeMarks();
+            }
+            return ballot.isComplete();
+        } catch (BlockException e) {
+            ledger.unsettle(RangeSet.of(offset, end));
+            listener.accept(new QuorumEvent.Failure(name, offset, length));
+            throw e;
+        }
+    }
+
+    /// Flushes all children for a client.
+    void flush() throws BlockException {
+        AtomicBoolean isSafe = new AtomicBoolean(true);
+        Ballot<Voter> ballot = flush(ledger.all(), settings.threshold(), isSafe);
+        boolean hasLostWrites = ledger.pollLostWrites();
+        List<Voter> flushed = ballot.succeeded();
+        if (flushed.size() < settings.threshold() || flushed.stream().allMatch(Voter::isWriteOnly) || !isSafe.get()) {
+            throw failure(ballot);
+        }
+        if (hasLostWrites) {
+            throw new BlockException(
+                    Kind.IO,
+                    description()
+                            + ": flush: the only child with some writes has failed before it flushed them; repeat the writes");
+        }
+        store.storeMarks();
+    }
+
+    /// Flushes some children. One that fails has missed its unflushed writes.
+    Ballot<Voter> flush(List<Voter> asked, int enough) {
+        return flush(asked, enough, new AtomicBoolean());
+    }
+
+    private Ballot<Voter> flush(List<Voter> asked, int enough, AtomicBoolean isSafe) {
+        List<RangeSet> covered = asked.stream().map(ledger::beginFlush).toList();
+        Ballot<Voter> ballot = hold(
+                asked,
+                enough,
+                Operation.FLUSH,
+                0,
+                ledger.size(),
+                (_, voter) -> voter.awaitGate().flush());
+        for (int index = 0; index < asked.size(); index++) {
+            Voter voter = asked.get(index);
+            boolean succeeded = ballot.failure(index) == null;
+            if (!ledger.endFlush(voter, covered.get(index), succeeded)) {
+                isSafe.set(false);
+            }
+            if (succeeded && (!isRedundant() || voter.isWriteOnly())) {
+                voter.failure = null;
+            }
+        }
+        return ballot;
+    }
+
+    BlockException failure(Ballot<Voter> ballot) {
+        return ballot.mostCommonFailure()
+                .orElseGet(
+                        () -> new BlockException(
+                                Kind.IO,
+                                description()
+                                        + ": no child that serves reads has completed the request; see `lockstep quorum status`"));
+    }
+
+    /// Returns the extents of each child; null for one that has failed. A failure is no fault, but a time-out is.
+    List<@Nullable List<Extent>> extents(List<Voter> asked, int enough, long offset, long length, boolean firstOnly) {
+        var answers = new AtomicReferenceArray<List<Extent>>(asked.size());
+        Ballot<Voter> ballot = Ballot.hold(
+                asked,
+                enough,
+                isRedundant() ? settings.ioTimeout() : null,
+                (index, voter) -> answers.set(
+                        index,
+                        ExtentLimit.run(firstOnly, () -> voter.awaitGate().extents(offset, length))));
+        List<@Nullable List<Extent>> found = new ArrayList<>();
+        for (int index = 0; index < asked.size(); index++) {
+            BlockException failure = ballot.failure(index);
+            found.add(failure == null ? answers.get(index) : null);
+            if (failure != null
+                    && !ballot.wasSkipped(index)
+                    && !asked.get(index).isOnline()) {
+                report(asked.get(index), Operation.READ, failure, offset, length);
+            }
+        }
+        return found;
+    }
+
+    /// Returns for how many bytes at the start of a range all of some children report zeroes.
+    long zeroBytes(List<Voter> asked, long offset, long length) {
+        long zeroes = length;
+        for (List<Extent> extents : extents(asked, 0, offset, length, true)) {
+            boolean isZero = extents != null && extents.getFirst().kind() != Extent.Kind.DATA;
+            zeroes = Math.min(
+                    zeroes, isZero && extents != null ? extents.getFirst().length() : 0);
+        }
+        return zeroes;
+    }
+}

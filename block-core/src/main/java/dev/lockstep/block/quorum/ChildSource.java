@@ -1,0 +1,53 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import java.nio.file.Path;
+import org.jspecify.annotations.Nullable;
+
+/// Opens one child of a quorum, at the start and again after a failure. One thread at a time opens or closes it.
+///
+/// @hidden
+public interface ChildSource {
+    /// Returns the file name or the URI by which the operator knows the child.
+    String name();
+
+    /// Returns the file or block device that holds the child, or null if it is elsewhere.
+    @Nullable
+    Path file();
+
+    /// Opens the child, after closing it if it is open. The call may hang.
+    QuorumChild open() throws BlockException;
+
+    /// Closes the child, without waiting for requests that hang.
+    ///
+    /// @return false if its format may still write to the file
+    boolean close() throws BlockException;
+
+    /// Takes the place of a child that has been closed.
+    default void succeed(ChildSource previous) {}
+
+    /// Returns the source of a child that its owner opens and closes.
+    static ChildSource of(QuorumChild child) {
+        return new ChildSource() {
+            @Override
+            public String name() {
+                return child.node();
+            }
+
+            @Override
+            public @Nullable Path file() {
+                return null;
+            }
+
+            @Override
+            public QuorumChild open() {
+                return child;
+            }
+
+            @Override
+            public boolean close() {
+                return false;
+            }
+        };
+    }
+}

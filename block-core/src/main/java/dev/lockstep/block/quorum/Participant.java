@@ -1,0 +1,72 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.IoPool;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.jspecify.annotations.Nullable;
+
+/// Storage that takes part in a [Ballot] and may hang: a child, or a copy of the state. Thread-safe.
+abstract class Participant {
+    /// The calls that may outlive their callers. No call can be cancelled, and a late write would undo a newer one, so
+    /// the storage stays offline while there are any.
+    final AtomicInteger detachedCalls = new AtomicInteger();
+
+    /// Why the storage receives no requests; null while it does.
+    volatile @Nullable BlockException offline;
+
+    final boolean isOnline() {
+        return offline == null;
+    }
+
+    final boolean isHung() {
+        return detachedCalls.get() > 0;
+    }
+
+    /// Whether a success here does not show that data is stored. A ballot always waits for such storage.
+    boolean isWriteOnly() {
+        return false;
+    }
+
+    /// A call to storage.
+    @FunctionalInterface
+    interface Probe {
+        void run() throws IOException;
+    }
+
+    /// Runs a call with a time-out, even if the storage is offline.
+    final void probe(Duration timeout, Probe call) throws BlockException {
+        detachedCalls.incrementAndGet();
+        new AbandonableCalls().run(timeout, () -> {
+            try {
+                call.run();
+            } catch (IOException e) {
+                throw asBlockException(e);
+            } finally {
+                detachedCalls.decrementAndGet();
+            }
+        });
+    }
+
+    /// Runs calls of `java.nio.file`, which would pin a carrier thread for as long as a file system hangs.
+    static void onPlatformThread(Probe call) throws BlockException {
+        boolean _ = new IoPool().call(() -> {
+            try {
+                call.run();
+                return true;
+            } catch (IOException e) {
+                throw asBlockException(e);
+            }
+        });
+    }
+
+    static BlockException asBlockException(IOException error) {
+        return error instanceof BlockException known
+                ? known
+                : new BlockException(Kind.IO, FileErrors.describe(error), error);
+    }
+}

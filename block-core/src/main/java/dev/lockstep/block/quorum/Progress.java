@@ -1,0 +1,12 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+
+/// Receives the progress of a verification or a replacement, on the thread that runs it.
+///
+/// @hidden
+@FunctionalInterface
+public interface Progress {
+    /// @throws BlockException to cancel the operation
+    void update(long doneBytes, long totalBytes) throws BlockException;
+}

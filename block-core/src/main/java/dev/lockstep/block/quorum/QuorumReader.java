@@ -1,0 +1,253 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.ExtentLimit;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import java.nio.ByteBuffer;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Reads the children of a quorum, for clients and for repairs. Thread-safe.
+final class QuorumReader {
+    /// The unit in which a drive fails a read.
+    private static final int BLOCK_BYTES = 4096;
+
+    /// How much a repair locks and reads at once. Each step may cost a flush.
+    private static final int STEP_BYTES = 4 << 20;
+
+    private static final long ZERO_STEP_BYTES = 1L << 30;
+    private static final int NOW_BYTES_MAX = 1 << 20;
+
+    /// With repairs, a read of this size also resynchronises its range, so that reading the disk repairs all of it.
+    private static final int RESYNC_BYTES_MIN = 64 << 10;
+
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final QuorumSettings settings;
+
+    /// The policy of reads and of the background resync.
+    final Comparison.Policy usual;
+
+    QuorumReader(ChildIo io) {
+        this.io = io;
+        ledger = io.ledger;
+        settings = io.settings;
+        usual = new Comparison.Policy(settings.options().rewriteCorrupted(), _ -> io.settings.resyncs(), null);
+    }
+
+    private int votesNeeded() {
+        return settings.votes() ? settings.threshold() : 1;
+    }
+
+    /// Returns the children whose agreement suffices for a read; none if it needs a [Comparison] of all.
+    private List<Voter> plainVoters(long offset, int length) {
+        List<Voter> plain = ledger.plainVoters(offset, offset + length);
+        boolean resyncs = usual.rewrites()
+                && length >= RESYNC_BYTES_MIN
+                && plain.size()
+                        < ledger.voters().stream()
+                                .filter(it -> it.isOnline() && it.failure == null)
+                                .count();
+        return plain.size() < votesNeeded() || resyncs ? List.of() : plain;
+    }
+
+    boolean readNow(long offset, ByteBuffer target) {
+        int length = target.remaining();
+        try (RangeLock.@Nullable Hold hold = length > NOW_BYTES_MAX ? null : io.locks.tryShared(offset, length)) {
+            List<Voter> plain = hold == null ? List.of() : plainVoters(offset, length);
+            if (plain.isEmpty() || !readNow(plain.getFirst(), offset, target)) {
+                return false;
+            }
+            boolean agree = true;
+            if (settings.votes()) {
+                ByteBuffer other = ChildIo.BUFFERS.take(length);
+                for (int index = 1; agree && index < plain.size(); index++) {
+                    agree = readNow(plain.get(index), offset, other) && other.equals(target);
+                }
+                ChildIo.BUFFERS.release(other);
+            }
+            if (agree) {
+                target.position(target.limit());
+            }
+            return agree;
+        }
+    }
+
+    private static boolean readNow(Voter voter, long offset, ByteBuffer target) {
+        try {
+            return voter.isReady() && voter.child().gate().readNow(offset, target.duplicate());
+        } catch (BlockException _) {
+            // The blocking read reports the failure.
+            return false;
+        }
+    }
+
+    void read(long offset, ByteBuffer target) throws BlockException {
+        int length = target.remaining();
+        try {
+            if (settings.votes() || !readFirst(offset, target.slice())) {
+                try (var _ = io.locks.exclusive(offset, length)) {
+                    readByVote(offset, target.slice(), plainVoters(offset, length));
+                }
+            }
+            target.position(target.limit());
+        } catch (BlockException e) {
+            io.listener.accept(new QuorumEvent.Failure(io.name, offset, length));
+            throw e;
+        }
+    }
+
+    /// Reads from the first child that is current and does not fail. Returns false if the range needs a vote.
+    private boolean readFirst(long offset, ByteBuffer target) throws BlockException {
+        int length = target.limit();
+        try (var _ = io.locks.shared(offset, length)) {
+            List<Voter> plain = plainVoters(offset, length);
+            if (!io.isRedundant() && !plain.isEmpty()) {
+                Ballot<Voter> ballot = io.hold(
+                        plain,
+                        1,
+                        Operation.READ,
+                        offset,
+                        length,
+                        (_, voter) -> voter.awaitGate().read(offset, target));
+                if (ballot.failure(0) != null) {
+                    throw io.failure(ballot);
+                }
+                return true;
+            }
+            for (Voter voter : plain) {
+                try (Readings readings =
+                        Readings.read(io, List.of(voter), voter.equals(plain.getLast()) ? 1 : 0, offset, length)) {
+                    ByteBuffer data = readings.unanimous(length);
+                    if (data != null) {
+                        target.put(data);
+                        return true;
+                    }
+                }
+            }
+            return false;
+        }
+    }
+
+    private void readByVote(long offset, ByteBuffer target, List<Voter> plain) throws BlockException {
+        int length = target.limit();
+        List<Voter> asked = plain.isEmpty() ? ledger.voters() : plain;
+        try (Readings readings = Readings.read(io, asked, votesNeeded(), offset, length)) {
+            ByteBuffer data = plain.isEmpty() ? null : readings.unanimous(length);
+            if (data != null) {
+                target.put(data);
+                return;
+            }
+            Comparison comparison = new Comparison(io, usual, readings, offset, length, target);
+            String obstacle = comparison.obstacle();
+            int half = half(offset, length);
+            if (obstacle != null && asked.size() < ledger.voters().size()) {
+                readByVote(offset, target, List.of());
+            } else if (obstacle != null && half > 0 && io.isRedundant() && comparison.needsSmallerReads()) {
+                readByVote(offset, target.slice(0, half), List.of());
+                readByVote(offset + half, target.slice(half, length - half), List.of());
+            } else {
+                comparison.apply();
+                if (obstacle != null) {
+                    throw readings.shortage(votesNeeded())
+                            .orElse(new BlockException(
+                                    Kind.IO,
+                                    "%s: read of %d bytes at 0x%x: %s"
+                                            .formatted(io.description(), length, offset, obstacle)));
+                }
+            }
+        }
+    }
+
+    /// Returns the length of the first half of a range in whole blocks, or 0 if the range lies within one block.
+    private static int half(long offset, int length) {
+        int half = (int) ((offset + Math.max(BLOCK_BYTES, length / 2)) / BLOCK_BYTES * BLOCK_BYTES - offset);
+        return half < length ? half : 0;
+    }
+
+    List<Extent> extents(long offset, long length) throws BlockException {
+        List<Voter> plain = ledger.plainVoters(offset, offset + length);
+        if (plain.size() < votesNeeded() && length > STEP_BYTES) {
+            return extents(offset, Math.max(STEP_BYTES, Long.highestOneBit(length - 1)));
+        }
+        if (!io.isRedundant() && !plain.isEmpty()) {
+            return plain.getFirst().awaitGate().extents(offset, length);
+        }
+        List<List<Extent>> votes = io.extents(plain, votesNeeded(), offset, length, ExtentLimit.isFirstOnly()).stream()
+                .flatMap(Stream::ofNullable)
+                .limit(settings.votes() ? plain.size() : 1)
+                .toList();
+        // A client does not read a hole, so too few votes must not establish one.
+        return votes.size() < votesNeeded()
+                ? List.of(Extent.of(offset, length, Extent.Kind.DATA))
+                : votes.stream().reduce(ExtentVote::agree).orElseThrow();
+    }
+
+    /// Compares and repairs the start of a range, and returns where it has stopped.
+    ///
+    /// @param undecided receives the number of bytes that nothing decides
+    long repairStep(long offset, long end, Comparison.Policy policy, AtomicLong undecided) throws BlockException {
+        long zeroes = io.zeroBytes(online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
+        long step = Math.min(end - offset, Math.max(zeroes, STEP_BYTES));
+        try (var _ = io.locks.exclusive(offset, step)) {
+            List<Voter> online = online();
+            long length = Math.min(step, ledger.size() - offset);
+            if (length <= 0) {
+                return end;
+            }
+            if (zeroes >= length && io.zeroBytes(online, offset, length) == length) {
+                Comparison comparison =
+                        new Comparison(io, policy, Readings.zeroes(online), offset, length, ByteBuffer.allocate(0));
+                comparison.apply();
+                undecided.addAndGet(comparison.undecidedBytes());
+                return offset + length;
+            }
+            int bytes = (int) Math.min(length, STEP_BYTES);
+            undecided.addAndGet(repair(offset, bytes, policy));
+            return offset + bytes;
+        }
+    }
+
+    private List<Voter> online() {
+        return ledger.voters().stream().filter(Voter::isOnline).toList();
+    }
+
+    private long repair(long offset, int length, Comparison.Policy policy) throws BlockException {
+        int half = half(offset, length);
+        ByteBuffer data = ChildIo.BUFFERS.take(length);
+        try (Readings readings = Readings.read(io, ledger.voters(), 1, offset, length)) {
+            // The operator's choice must not replace sectors that a smaller read would decide.
+            var unaided = new Comparison.Policy(policy.rewrites(), policy.resyncs(), null);
+            Comparison comparison = new Comparison(io, unaided, readings, offset, length, data);
+            if (half == 0 || !comparison.needsSmallerReads()) {
+                if (policy.preferred() != null) {
+                    comparison = new Comparison(io, policy, readings, offset, length, data);
+                }
+                comparison.apply();
+                return comparison.undecidedBytes();
+            }
+        } finally {
+            ChildIo.BUFFERS.release(data);
+        }
+        return repair(offset, half, policy) + repair(offset + half, length - half, policy);
+    }
+
+    /// Compares and repairs some ranges, and returns the number of bytes that nothing decides.
+    long repairAll(RangeSet ranges, Comparison.Policy policy, Progress progress) throws BlockException {
+        AtomicLong undecided = new AtomicLong();
+        for (Run run : ranges.runs()) {
+            for (long at = run.first(); at < run.end(); at = repairStep(at, run.end(), policy, undecided)) {
+                progress.update(at, ledger.size());
+            }
+        }
+        progress.update(ledger.size(), ledger.size());
+        return undecided.get();
+    }
+}

@@ -1,0 +1,116 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import java.time.Duration;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// Resizes the children of a quorum. Thread-safe.
+record QuorumSize(ChildIo io) {
+    /// Adopts the size of children that have all grown, as extended block devices have.
+    long remeasure() {
+        long size = io.ledger.size();
+        try (RangeLock.@Nullable Hold hold = io.locks.tryExclusive(size, Long.MAX_VALUE - size)) {
+            if (hold != null) {
+                long smallest = io.ledger.all().stream()
+                        .mapToLong(it -> it.isOnline() ? it.child().gate().remeasure() : 0)
+                        .min()
+                        .orElseThrow();
+                if (smallest > io.ledger.size()) {
+                    setSize(smallest);
+                }
+            }
+        }
+        return io.ledger.size();
+    }
+
+    boolean growsWithStaleData() {
+        return io.ledger.all().stream().anyMatch(it -> it.child().gate().growsWithStaleData());
+    }
+
+    private void setSize(long bytes) {
+        long before = io.ledger.size();
+        io.ledger.setSize(bytes);
+        if (growsWithStaleData()) {
+            io.ledger.unsettle(RangeSet.of(before, bytes));
+            io.onFault.run();
+        }
+    }
+
+    /// Resizes for the operator. A child that is online must succeed, and only growth can be made up for later.
+    void resize(long bytes) throws BlockException {
+        try (var _ = io.lockAll()) {
+            long before = io.ledger.size();
+            List<Voter> online =
+                    io.ledger.all().stream().filter(Voter::isOnline).toList();
+            if (online.size() < (bytes < before ? io.ledger.all().size() : io.settings.threshold())) {
+                throw io.invalid("cannot resize while a child is offline; reconnect or replace it first");
+            }
+            // Fails for a child of a fixed size, before any data is cut off.
+            resizeAll(
+                    online.stream()
+                            .filter(it -> it.child().gate().size() != bytes)
+                            .toList(),
+                    Math.max(before, bytes),
+                    before);
+            if (bytes < before) {
+                io.ledger.mark(() -> setSize(bytes));
+                io.store.storeMarks();
+                resizeAll(online, bytes, bytes);
+            } else {
+                io.ledger.mark(() -> grown(online, bytes));
+                io.store.storeMarks();
+            }
+        }
+    }
+
+    private void resizeAll(List<Voter> children, long bytes, long fallbackBytes) throws BlockException {
+        Duration timeout = io.settings.ioTimeout();
+        Ballot<Voter> ballot = Ballot.hold(
+                children, 1, timeout, (_, voter) -> voter.awaitGate().resize(bytes));
+        if (ballot.succeeded().size() < children.size()) {
+            var _ = Ballot.hold(
+                    ballot.succeeded(),
+                    1,
+                    timeout,
+                    (_, voter) -> voter.awaitGate().resize(fallbackBytes));
+            io.onFault.run();
+            throw io.failure(ballot);
+        }
+    }
+
+    /// Grows for an image format. As with a write, the threshold must succeed.
+    void grow(long bytes) throws BlockException {
+        long least = io.ledger.size();
+        try (var _ = io.locks.exclusive(least, Long.MAX_VALUE - least)) {
+            long before = io.ledger.size();
+            if (bytes <= before) {
+                return;
+            }
+            Ballot<Voter> ballot = io.hold(
+                    io.ledger.all(), io.settings.threshold(), Operation.WRITE, before, bytes - before, (_, voter) -> {
+                        Gate gate = voter.awaitGate();
+                        if (gate.size() > before && !gate.growsWithStaleData()) {
+                            gate.zero(before, Math.min(gate.size(), bytes) - before, WriteFlag.UNMAP);
+                        }
+                        gate.grow(bytes);
+                    });
+            List<Voter> grown = ballot.succeeded();
+            if (grown.size() < io.settings.threshold() || grown.stream().allMatch(Voter::isWriteOnly)) {
+                throw io.failure(ballot);
+            }
+            io.ledger.update(() -> grown(grown, bytes));
+        }
+    }
+
+    private void grown(List<Voter> children, long bytes) {
+        RangeSet added = RangeSet.of(io.ledger.size(), bytes);
+        setSize(bytes);
+        io.ledger.voters().stream().filter(it -> !children.contains(it)).forEach(it -> io.ledger.miss(it, added));
+    }
+}

@@ -1,0 +1,224 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.RangeSet;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.List;
+import java.util.UUID;
+import java.util.function.BiPredicate;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/// Fills the [Ledger] of a quorum that is being opened from the state files.
+final class Recovery {
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final List<Arrival> arrivals;
+    private final List<Arrival> open;
+    private final List<StateCopy.Contents> files = new ArrayList<>();
+
+    /// The child whose state the operator has chosen after a split brain.
+    private @Nullable Arrival survivor;
+
+    /// @param arrivals the children that are not write-only
+    Recovery(ChildIo io, List<Arrival> arrivals) throws BlockException {
+        this.io = io;
+        this.arrivals = arrivals;
+        ledger = io.ledger;
+        open = arrivals.stream().filter(Arrival::isOpen).toList();
+        arrivals.forEach(it -> files.add(it.state()));
+        StateCopy named = io.store.named;
+        if (named != null) {
+            files.add(Arrival.readState(io, named));
+            StateRecord record = files.getLast().record();
+            if (files.getLast().isOtherFile()) {
+                throw io.invalid("%s is not a state file; name another file with `state`".formatted(named));
+            }
+            if (record != null
+                    && open.stream().noneMatch(it -> it.isListedIn(record))
+                    && record.children().stream().anyMatch(it -> !it.missed().isEmpty())) {
+                throw io.invalid(
+                        "%s records missed writes of other images; name another file with `state`".formatted(named));
+            }
+        }
+    }
+
+    /// Whether the other children's own state files are to be ignored.
+    boolean hasResolvedSplitBrain() {
+        return survivor != null;
+    }
+
+    /// Gives each child the image and the ranges that are recorded for it, and sets the size.
+    void run() throws BlockException {
+        List<StateRecord> records = files.stream()
+                .flatMap(it -> Stream.ofNullable(it.record()))
+                .sorted(Comparator.comparingLong(StateRecord::sequence).reversed())
+                .toList();
+        if (records.isEmpty()) {
+            open.forEach(it -> it.voter().image = it.image());
+            ledger.setSize(commonSize(open));
+            return;
+        }
+        StateRecord record = choose(records);
+        assignEntries(record);
+        List<Arrival> known =
+                open.stream().filter(it -> it.voter().image.matches(it.image())).toList();
+        if (known.isEmpty() && open.size() == arrivals.size()) {
+            adoptAll();
+        } else {
+            ledger.setSize(size(record, known));
+        }
+        io.store.resume(record, records.getFirst().sequence(), open.size() == arrivals.size() && listed(record) == 0);
+        ledger.setSamples(record.samples());
+        ledger.unsettle(record.unsettled());
+        if (record.inUse()) {
+            recoverFromCrash(record, known);
+        }
+        for (Arrival arrival : arrivals) {
+            if (survivor != null && !arrival.equals(survivor)) {
+                ledger.mark(() -> arrival.voter().missed.add(0, ledger.size()));
+            }
+        }
+    }
+
+    private long listed(StateRecord record) {
+        return open.stream().filter(it -> it.isListedIn(record)).count();
+    }
+
+    /// Returns the newest record of the quorum to which most of the children belong.
+    ///
+    /// @param records the newest first
+    private StateRecord choose(List<StateRecord> records) throws BlockException {
+        long most = records.stream().mapToLong(this::listed).max().orElseThrow();
+        List<UUID> quorums = records.stream()
+                .filter(it -> listed(it) == most)
+                .map(StateRecord::quorum)
+                .distinct()
+                .toList();
+        List<StateRecord> rivals =
+                records.stream().filter(it -> quorums.contains(it.quorum())).toList();
+        boolean areRelated = quorums.size() == 1 || most == 0 || most > open.size() / 2;
+        for (StateRecord record : areRelated ? rivals : List.<StateRecord>of()) {
+            if ((quorums.size() == 1 && io.settings.isMajorityOf(arrivals.size()))
+                    || rivals.stream().allMatch(record::includes)) {
+                return record;
+            }
+        }
+        String preferred = io.settings.preferred();
+        for (Arrival arrival : open) {
+            StateRecord own = arrival.state().record();
+            if (preferred != null && own != null && arrival.voter().isCalled(preferred)) {
+                survivor = arrival;
+                // The choice must still hold if only some files receive it.
+                var history = Stream.concat(
+                                rivals.stream()
+                                        .flatMap(it ->
+                                                it.history().reversed().stream().limit(1)),
+                                own.history().stream())
+                        .toList();
+                return new StateRecord(
+                        own.quorum(),
+                        own.sequence(),
+                        own.inUse(),
+                        own.size(),
+                        own.bitmapDiskBytes(),
+                        history,
+                        own.samples(),
+                        own.unsettled(),
+                        own.children());
+            }
+        }
+        if (open.stream().allMatch(Arrival::isBlank)) {
+            return records.getFirst();
+        }
+        throw io.invalid(
+                ("split brain: the children %s have been written separately, and each may have writes that the others lack. "
+                                + "Copy what you need, and then choose the data to keep with `lockstep quorum verify --repair --prefer CHILD`")
+                        .formatted(ledger.voters()));
+    }
+
+    /// Finds each child's entry by its identity, or else by its place, its file name or its position.
+    private void assignEntries(StateRecord record) {
+        BiPredicate<Arrival, StateRecord.Entry> identity = (child, entry) ->
+                child.isOpen() && child.image().identity().equals(entry.image().identity());
+        BiPredicate<Arrival, StateRecord.Entry> place =
+                (child, entry) -> child.image().place().equals(entry.image().place());
+        BiPredicate<Arrival, StateRecord.Entry> name = (child, entry) ->
+                entry.image().place().endsWith(child.image().place().replaceFirst(".*/", "/"));
+        List<Arrival> unassigned = new ArrayList<>(arrivals);
+        List<StateRecord.Entry> free = new ArrayList<>(record.children());
+        for (var rule : List.<BiPredicate<Arrival, StateRecord.Entry>>of(
+                identity.and(place), identity, place, name, (_, _) -> true)) {
+            for (Arrival arrival : List.copyOf(unassigned)) {
+                free.stream().filter(it -> rule.test(arrival, it)).findFirst().ifPresent(entry -> {
+                    free.remove(entry);
+                    unassigned.remove(arrival);
+                    Voter voter = arrival.voter();
+                    voter.image = entry.image();
+                    voter.isChanged = entry.isChanged();
+                    voter.missed.addAll(entry.missed());
+                    voter.damaged.addAll(entry.damaged());
+                    voter.copy = entry.hasCopy() && io.store.named == null ? arrival.copy() : null;
+                });
+            }
+        }
+    }
+
+    /// Accepts children that have all been copied, or written by another program. They keep their missed ranges.
+    private void adoptAll() throws BlockException {
+        List<Arrival> filled = open.stream().filter(it -> !it.isBlank()).toList();
+        List<Arrival> adopted = filled.isEmpty() ? open : filled;
+        ledger.setSize(commonSize(adopted));
+        boolean hasNoHistory = filled.isEmpty() || adopted.stream().allMatch(it -> it.voter().isChanged);
+        for (Arrival arrival : adopted) {
+            Voter voter = arrival.voter();
+            voter.image = arrival.image();
+            voter.damaged.clear();
+            if (hasNoHistory) {
+                voter.missed.clear();
+                voter.isChanged = false;
+            }
+        }
+    }
+
+    private long commonSize(List<Arrival> children) throws BlockException {
+        if (children.stream().map(Arrival::size).distinct().count() > 1) {
+            List<String> sizes = children.stream()
+                    .map(it -> "%s has %d bytes"
+                            .formatted(it.voter().child().gate().description(), it.size()))
+                    .toList();
+            throw io.invalid("the children differ in size: %s; replace a truncated child with a copy of an intact one"
+                    .formatted(String.join(", ", sizes)));
+        }
+        return children.isEmpty()
+                ? ledger.all().getFirst().child().gate().size()
+                : children.getFirst().size();
+    }
+
+    /// Growth is recorded late, and may have reached only some files before a crash.
+    private long size(StateRecord record, List<Arrival> known) {
+        if (open.size() == arrivals.size()
+                && open.stream().map(Arrival::size).distinct().count() == 1
+                && (known.size() == open.size() || open.getFirst().size() > record.size())) {
+            return open.getFirst().size();
+        }
+        long longest = known.stream()
+                .filter(it -> record.inUse() && !it.voter().child().gate().growsWithStaleData())
+                .mapToLong(Arrival::size)
+                .max()
+                .orElse(record.size());
+        return known.size() == arrivals.size() ? longest : Math.max(longest, record.size());
+    }
+
+    private void recoverFromCrash(StateRecord record, List<Arrival> known) {
+        List<RangeSet> bitmaps = files.stream()
+                .filter(it -> it.record() != null && it.record().baseline().equals(record.baseline()))
+                .flatMap(it -> Stream.ofNullable(it.marked()))
+                .toList();
+        (bitmaps.isEmpty() ? List.of(RangeSet.of(0, ledger.size())) : bitmaps).forEach(ledger::unsettle);
+        known.forEach(it -> ledger.unsettle(RangeSet.of(it.size(), ledger.size())));
+        // If only the process has ended, its last writes are still not durable.
+        open.forEach(it -> it.voter().unflushed.getFirst().addAll(ledger.unsettled(0, ledger.size())));
+    }
+}

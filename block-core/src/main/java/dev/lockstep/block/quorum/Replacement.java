@@ -1,0 +1,90 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
+
+/// Replaces one child of a quorum that may be in use.
+record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progress progress) {
+    void run(Voter old, ChildSource source) throws BlockException {
+        String place = Voter.placeOf(source);
+        if (io.ledger.all().stream().anyMatch(it -> !it.equals(old) && it.isCalled(place))) {
+            throw io.invalid("%s is a child already; name another image".formatted(source.name()));
+        }
+        boolean isInPlace = old.isCalled(place);
+        if (isInPlace) {
+            if (old.isHung()) {
+                throw io.invalid(
+                        "%s has a request in flight that could undo a newer write; end it, or name another image"
+                                .formatted(old));
+            }
+            membership.remove(old, true);
+            boolean _ = old.source.close();
+        }
+        Voter next;
+        try {
+            next = membership.add(source, old);
+        } catch (BlockException e) {
+            boolean _ = source.close();
+            throw e;
+        }
+        try {
+            // A child that cannot vote would only raise the number of votes that the copy needs.
+            if (!old.isOnline()
+                    || (old.failure != null && membership.uniqueRanges(old).isEmpty())) {
+                retire(old, next);
+            }
+            fill(next);
+            retire(old, next);
+        } catch (BlockException e) {
+            if (io.ledger.all().contains(old)) {
+                membership.remove(next, false);
+                boolean _ = source.close();
+            }
+            throw e;
+        } finally {
+            io.store.refresh();
+        }
+    }
+
+    private void fill(Voter next) throws BlockException {
+        long faults = next.faults.get();
+        var policy = new Comparison.Policy(
+                reader.usual.rewrites(), reader.usual.resyncs().or(next::equals), null);
+        long _ = reader.repairAll(RangeSet.of(0, io.ledger.size()), policy, (done, total) -> {
+            if (next.faults.get() > faults) {
+                BlockException failure = next.failure;
+                throw new BlockException(
+                        Kind.IO,
+                        "cannot fill %s: %s"
+                                .formatted(
+                                        next,
+                                        failure == null
+                                                ? "it has failed a request; see the log"
+                                                : failure.getMessage()),
+                        failure);
+            }
+            progress.update(done, total);
+        });
+        long lacking = io.ledger.query(next.missed::count);
+        if (lacking > 0) {
+            throw new BlockException(
+                    Kind.IO,
+                    ("cannot fill %s: nothing decides among the other children in %d bytes. "
+                                    + "Reconnect those that are offline, or run `lockstep quorum verify --repair --prefer CHILD`")
+                            .formatted(next, lacking));
+        }
+    }
+
+    private void retire(Voter old, Voter next) throws BlockException {
+        if (io.ledger.all().contains(old)) {
+            membership.remove(old, false);
+            try {
+                boolean _ = old.source.close();
+            } catch (BlockException e) {
+                old.report("failed to close: " + e.getMessage());
+            }
+            next.source.succeed(old.source);
+        }
+    }
+}

@@ -1,0 +1,364 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.bitmap.ClusterBitmap;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.Flusher;
+import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.intent.WriteIntentBitmap;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.memory.MemoryDevice;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Keeps the [Ledger] and a write-intent bitmap in all state files. It does nothing until it is started. Thread-safe.
+final class StateStore {
+    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+
+    /// How far the disk can grow within the bitmap. After a crash, everything beyond counts as marked.
+    private static final long GROWTH_BYTES = 1L << 40;
+
+    private static final int PAGE_BYTES = 4096;
+
+    private final QuorumSettings settings;
+    private final Ledger ledger;
+    private final Flusher flusher = Flusher.retrying(this::sync);
+    private final long run = UUID.randomUUID().getLeastSignificantBits();
+    private final AtomicBoolean isRepairing = new AtomicBoolean();
+
+    /// The file that the option `state` names.
+    final @Nullable StateCopy named;
+
+    final StateCopy.Decorator decorator;
+
+    private volatile @Nullable Bitmap bitmap;
+
+    /// The last record that was loaded or written.
+    private volatile StateRecord last =
+            new StateRecord(UUID.randomUUID(), 0, false, 0, 0, List.of(), List.of(), new RangeSet(), List.of());
+
+    private volatile boolean inUse = true;
+    private volatile boolean isClosed;
+    private volatile long storedMarks;
+    private volatile long storedChanges = -1;
+
+    StateStore(QuorumSettings settings, Ledger ledger, StateCopy.Decorator decorator) {
+        this.settings = settings;
+        this.ledger = ledger;
+        this.decorator = decorator;
+        Path file = settings.stateFile();
+        named = file == null ? null : new StateCopy(file, decorator);
+    }
+
+    /// The bitmap's file in memory. A flush copies its changes to the state files.
+    private final class Bitmap extends FilterDevice {
+        private final long diskBytes;
+        private final ClusterBitmap changedPages;
+        private final WriteIntentBitmap intents;
+
+        Bitmap(long diskBytes) throws BlockException {
+            super(new MemoryDevice(WriteIntentFile.fileBytes(diskBytes)));
+            this.diskBytes = diskBytes;
+            changedPages = new ClusterBitmap(child.size() / PAGE_BYTES);
+            // This device does not fail, so the bitmap never disables itself or deletes a file.
+            intents = new WriteIntentBitmap(Path.of(""), WriteIntentFile.open(this, diskBytes), diskBytes, _ -> {});
+        }
+
+        @Override
+        public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+            child.write(offset, source, flags);
+            changedPages.set(offset / PAGE_BYTES);
+        }
+
+        /// A write proceeds without its mark, which protects no acknowledged write.
+        @Override
+        public void flush() {
+            if (bitmap != null) {
+                boolean _ = trySync();
+            }
+        }
+
+        ByteBuffer pages(long first, long end) throws BlockException {
+            ByteBuffer bytes = ByteBuffer.allocate(Math.toIntExact((end - first) * PAGE_BYTES));
+            child.read(first * PAGE_BYTES, bytes);
+            return bytes.flip();
+        }
+    }
+
+    StateRecord last() {
+        return last;
+    }
+
+    /// Continues the history of a stored record.
+    ///
+    /// @param sequence the highest of all records that were found
+    /// @param isCopy whether the children are copies, which must not be confused with the originals
+    void resume(StateRecord record, long sequence, boolean isCopy) {
+        last = ledger.record(isCopy ? last.quorum() : record.quorum(), sequence, false, 0, record.history());
+    }
+
+    boolean isStarted() {
+        return bitmap != null;
+    }
+
+    /// Opens the files of the children that have none open, and stores the state. No write may be in flight.
+    ///
+    /// @param optional the children that go without a file if theirs cannot be opened
+    void start(List<Voter> optional) throws BlockException {
+        Bitmap started = bitmap;
+        if (started == null) {
+            started = new Bitmap((ledger.size() / GROWTH_BYTES + 2) * GROWTH_BYTES);
+            long sequence = ((last.sequence() >>> Integer.SIZE) + 1) << Integer.SIZE;
+            last = ledger.record(last.quorum(), sequence, true, started.diskBytes, last.history());
+            started.intents.settle(last.baseline());
+            bitmap = started;
+        }
+        reopenCopies(started);
+        for (StateCopy copy : copies()) {
+            BlockException failure = copy.offline;
+            if (failure != null && (copy.equals(named) || FileErrors.isLockConflict(failure))) {
+                throw new BlockException(
+                        failure.kind(), "cannot open the quorum's state: " + failure.getMessage(), failure);
+            }
+        }
+        for (Voter voter : optional) {
+            StateCopy copy = voter.copy;
+            if (copy != null && !copy.isOnline()) {
+                voter.copy = null;
+            }
+        }
+        storedChanges = -1;
+        flusher.flush();
+    }
+
+    List<StateCopy> copies() {
+        return Stream.concat(
+                        Stream.ofNullable(named), ledger.voters().stream().flatMap(it -> Stream.ofNullable(it.copy)))
+                .toList();
+    }
+
+    /// Returns the copies that may be opened. The directory of a missing child may be an empty mount point.
+    private List<StateCopy> reachableCopies() {
+        return Stream.concat(
+                        Stream.ofNullable(named),
+                        ledger.voters().stream().filter(it -> it.isAttached).flatMap(it -> Stream.ofNullable(it.copy)))
+                .toList();
+    }
+
+    List<String> problems() {
+        List<String> found = new ArrayList<>();
+        for (StateCopy copy : isStarted() ? reachableCopies() : List.<StateCopy>of()) {
+            BlockException failure = copy.offline;
+            if (failure != null) {
+                found.add("cannot update the state file %s: %s. Repair its file system"
+                        .formatted(copy, failure.getMessage()));
+            }
+        }
+        return found;
+    }
+
+    /// Marks a range that is about to be written, if that needs no I/O.
+    boolean intendNow(long offset, long length) {
+        Bitmap started = bitmap;
+        return started == null
+                || offset >= started.diskBytes
+                || started.intents.markNow(offset, Math.min(length, started.diskBytes - offset));
+    }
+
+    /// Durably marks a range that is about to be written.
+    void intend(long offset, long length) throws BlockException {
+        Bitmap started = bitmap;
+        if (started != null && offset < started.diskBytes) {
+            started.intents.mark(offset, Math.min(length, started.diskBytes - offset));
+        }
+    }
+
+    /// Returns once all missed writes that the ledger has recorded so far are stored.
+    void storeMarks() throws BlockException {
+        Bitmap started = bitmap;
+        if (started != null && storedMarks < ledger.marks() && !trySync()) {
+            reopenCopies(started);
+            flusher.flush();
+        }
+    }
+
+    /// Stores any change, and brings failed or deleted files up to date.
+    void refresh() {
+        Bitmap started = bitmap;
+        if (started == null) {
+            return;
+        }
+        for (StateCopy copy : copies()) {
+            try {
+                if (copy.isOnline()) {
+                    copy.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(() -> Files.size(copy.path)));
+                }
+            } catch (BlockException e) {
+                copy.offline = e;
+            }
+        }
+        reopenCopies(started);
+        if (storedChanges != ledger.changes() || copies().stream().anyMatch(it -> it.isOnline() && !it.isCurrent)) {
+            boolean _ = trySync();
+        }
+    }
+
+    /// Clears the marks of the regions that are flushed, and have not been written since the last call.
+    void sweep(RangeLock locks) throws BlockException {
+        Bitmap started = bitmap;
+        if (started == null) {
+            return;
+        }
+        WriteIntentBitmap intents = started.intents;
+        for (long region = intents.nextMarked(0); region < intents.regions(); region = intents.nextMarked(region + 1)) {
+            long offset = region * WriteIntentFile.REGION_BYTES;
+            try (RangeLock.@Nullable Hold hold = locks.tryShared(offset, WriteIntentFile.REGION_BYTES)) {
+                if (hold != null
+                        && intents.isIdle(region)
+                        && ledger.isAtRest(offset, offset + WriteIntentFile.REGION_BYTES)
+                        && storedMarks >= ledger.marks()) {
+                    intents.clear(region);
+                }
+            }
+        }
+        intents.flush();
+    }
+
+    private void reopenCopies(Bitmap started) {
+        if (isClosed || isRepairing.getAndSet(true)) {
+            return;
+        }
+        for (StateCopy copy : reachableCopies()) {
+            try {
+                if (!copy.isOnline() && !copy.isHung()) {
+                    copy.probe(
+                            settings.ioTimeout(), () -> Participant.onPlatformThread(() -> copy.open(started.size())));
+                    copy.offline = null;
+                }
+            } catch (BlockException e) {
+                copy.offline = e;
+            }
+        }
+        isRepairing.set(false);
+    }
+
+    /// A failure appears in [#problems].
+    private boolean trySync() {
+        try {
+            flusher.flush();
+            return true;
+        } catch (BlockException _) {
+            return false;
+        }
+    }
+
+    /// Returns how many files a store must reach: a majority, but no more than the children that reach the threshold
+    /// are sure to have. None is needed only if a vote would find an outdated child anyway.
+    private int requiredCopies(int copies) {
+        int children = ledger.voters().size();
+        int least = named == null && settings.votes() && settings.isMajorityOf(children) ? 0 : 1;
+        return copies == 0 ? 0 : Math.clamp((long) settings.threshold() - children + copies, least, copies / 2 + 1);
+    }
+
+    private @Nullable Void sync() throws BlockException {
+        if (isClosed) {
+            throw new BlockException(Kind.GONE, "the quorum is closed");
+        }
+        Bitmap started = Objects.requireNonNull(bitmap);
+        List<StateCopy> all = copies();
+        List<StateCopy> online = all.stream().filter(StateCopy::isOnline).toList();
+        boolean isWhole = online.stream().anyMatch(copy -> !copy.isCurrent);
+        long marks = ledger.marks();
+        long changes = ledger.changes();
+        ByteBuffer record =
+                isWhole || changes != storedChanges ? nextRecord(marks).encode() : ByteBuffer.allocate(0);
+
+        ClusterBitmap changed = started.changedPages;
+        long first = isWhole ? 0 : changed.nextSet(0) % changed.size();
+        long end = isWhole ? changed.size() : first + 1;
+        for (long page = changed.nextSet(first); page < changed.size(); page = changed.nextSet(page + 1)) {
+            changed.clear(page);
+            end = Math.max(end, page + 1);
+        }
+        ByteBuffer pages = started.pages(first, end);
+
+        int required = requiredCopies(all.size());
+        Ballot<StateCopy> ballot = Ballot.hold(
+                online,
+                required,
+                settings.ioTimeout(),
+                (_, copy) -> Participant.onPlatformThread(() -> copy.write(record, first * PAGE_BYTES, pages)));
+        for (int index = 0; index < online.size(); index++) {
+            BlockException failure = ballot.failure(index);
+            StateCopy copy = online.get(index);
+            if (failure != null) {
+                copy.offline = failure;
+                if (copy.isCurrent) {
+                    LOG.warn("cannot update the quorum's state file {}: {}", copy, failure.getMessage());
+                }
+            }
+            copy.isCurrent = failure == null;
+        }
+        if (ballot.succeeded().size() < required) {
+            throw new BlockException(
+                    Kind.IO,
+                    "the quorum's state must be stored in %d of the files %s: %s"
+                            .formatted(required, all, String.join("; ", problems())));
+        }
+        storedMarks = marks;
+        storedChanges = changes;
+        return null;
+    }
+
+    private StateRecord nextRecord(long marks) {
+        List<StateRecord.Generation> history = new ArrayList<>(last.history());
+        if (marks > 0) {
+            history.removeIf(it -> it.run() == run);
+            history.add(new StateRecord.Generation(run, marks));
+        }
+        if (history.size() > StateRecord.HISTORY_MAX) {
+            history.removeFirst();
+        }
+        last = ledger.record(last.quorum(), last.sequence() + 1, inUse, last.bitmapDiskBytes(), history);
+        return last;
+    }
+
+    /// Records a clean stop. If that fails, the next start recovers as after a crash.
+    void storeStop() {
+        inUse = false;
+        storedChanges = -1;
+        boolean _ = isStarted() && trySync();
+    }
+
+    void close() {
+        isClosed = true;
+        copies().forEach(this::close);
+    }
+
+    /// Closes a file. One that hangs stays open and locked, because its late write would undo a newer one.
+    void close(StateCopy copy) {
+        try {
+            copy.offline = new BlockException(Kind.GONE, "it is closed");
+            if (!copy.isHung()) {
+                copy.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(copy::close));
+            }
+        } catch (BlockException e) {
+            LOG.warn("cannot close the quorum's state file {}: {}", copy, e.getMessage());
+        }
+    }
+}

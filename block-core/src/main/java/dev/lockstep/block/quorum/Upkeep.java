@@ -1,0 +1,257 @@
+package dev.lockstep.block.quorum;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet.Run;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumEvent.Operation;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Comparator;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// The background work of a quorum: it takes children back, resynchronises them, and maintains the state files.
+///
+/// Its thread runs while the quorum has a state or a fault, so a quorum that is never closed does not keep one.
+final class Upkeep {
+    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+    private static final Duration INTERVAL = Duration.ofSeconds(1);
+    private static final int ROUNDS_PER_SWEEP = 5;
+
+    /// A pass that makes no progress is followed by a pause of this many times its duration.
+    private static final int PAUSE_FACTOR = 20;
+
+    private final ChildIo io;
+    private final Ledger ledger;
+    private final Membership membership;
+    private final QuorumReader reader;
+    private final Semaphore running = new Semaphore(1);
+    private final CountDownLatch stopped = new CountDownLatch(1);
+
+    // Only the thread that holds `running` uses the fields below.
+
+    /// The children that have been compared once, which is all that a quorum without `resync` does.
+    private final Set<Voter> compared = new HashSet<>();
+
+    /// The children of the present or the last pass.
+    private List<Voter> targets = List.of();
+
+    private List<Voter> online = List.of();
+    private long cursor;
+    private long rounds;
+    private long passNanos;
+    private long leftBytes;
+    private long pausedUntilNanos = System.nanoTime();
+
+    Upkeep(ChildIo io, Membership membership, QuorumReader reader) {
+        this.io = io;
+        this.membership = membership;
+        this.reader = reader;
+        ledger = io.ledger;
+    }
+
+    /// Starts the thread unless it runs. It does not block.
+    void wake() {
+        if (stopped.getCount() > 0 && (io.isRedundant() || io.store.isStarted()) && running.tryAcquire()) {
+            Thread.ofVirtual().name("quorum-upkeep").start(this::run);
+        }
+    }
+
+    private void run() {
+        try {
+            boolean isBusy = false;
+            while (!stopped.await(isBusy ? 0 : INTERVAL.toNanos(), TimeUnit.NANOSECONDS) && isNeeded()) {
+                isBusy = round(false);
+            }
+        } catch (InterruptedException _) {
+            return;
+        } finally {
+            running.release();
+        }
+        if (isNeeded()) {
+            wake();
+        }
+    }
+
+    private boolean isNeeded() {
+        return io.store.isStarted()
+                || pendingBytes(candidates()) > 0
+                || ledger.voters().stream().anyMatch(it -> !it.isOnline() || it.failure != null);
+    }
+
+    /// Ends the thread, and returns false if it hangs.
+    boolean stop() {
+        stopped.countDown();
+        try {
+            return running.tryAcquire(io.settings.ioTimeout().multipliedBy(2).toNanos(), TimeUnit.NANOSECONDS);
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
+    }
+
+    /// Does the work of about one interval, and returns whether the resync has more to do.
+    ///
+    /// @param isEager whether to do also what is not due
+    boolean round(boolean isEager) {
+        try {
+            membership.followRedirections();
+            restoreChildren(io.settings.resyncs());
+            if (!online.equals(ledger.voters().stream().filter(Voter::isOnline).toList()) || isEager) {
+                online = ledger.voters().stream().filter(Voter::isOnline).toList();
+                pausedUntilNanos = System.nanoTime();
+            }
+            io.store.refresh();
+            if (++rounds % ROUNDS_PER_SWEEP == 0 || isEager) {
+                ledger.voters().forEach(this::checkPlace);
+                io.store.sweep(io.locks);
+            }
+            return io.settings.writes() && System.nanoTime() - pausedUntilNanos >= 0 && resync();
+        } catch (BlockException e) {
+            LOG.debug("{}: the resync is repeated later", io.description(), e);
+            return false;
+        }
+    }
+
+    /// Tests the children that have failed or hung, and takes back those that work. Any thread may call it.
+    void restoreChildren(boolean reconnects) {
+        for (Voter voter : ledger.voters()) {
+            if (!voter.isHung()
+                    && (!voter.isOnline() || voter.failure != null || isReadOnly(voter))
+                    && !(voter.isAttached && passesTest(voter))
+                    && reconnects
+                    && !(voter.isDisplaced
+                            && voter.isAttached
+                            && !membership.uniqueRanges(voter).isEmpty())) {
+                membership.reconnect(voter);
+            }
+        }
+    }
+
+    private boolean isReadOnly(Voter voter) {
+        return io.settings.writes() && voter.child().gate().capabilities().readOnly();
+    }
+
+    private boolean passesTest(Voter voter) {
+        BlockException failure = voter.failure;
+        try {
+            voter.probe(io.settings.ioTimeout(), () -> {
+                Gate gate = voter.awaitGate();
+                gate.flush();
+                if (gate.size() < ledger.size()) {
+                    gate.grow(ledger.size());
+                }
+                try {
+                    gate.read(0, ByteBuffer.allocate((int) Math.min(SECTOR_BYTES, gate.size())));
+                } catch (BlockException e) {
+                    if (e.kind() != Kind.IO) {
+                        throw e;
+                    }
+                }
+            });
+        } catch (BlockException e) {
+            // A drive may report the loss of its cache only once.
+            boolean _ = ledger.endFlush(voter, ledger.beginFlush(voter), false);
+            voter.failure = e;
+            return false;
+        }
+        if (!voter.isOnline()) {
+            // A request that began before the time-out may time out too.
+            try (var _ = io.lockAll()) {
+                if (voter.isAttached && !voter.isHung()) {
+                    voter.offline = null;
+                }
+            }
+        }
+        voter.failure = null;
+        return !isReadOnly(voter) && (failure == null || failure.kind() != Kind.READ_ONLY);
+    }
+
+    /// Notices a file that was deleted or replaced. The open file stays in use, because its data is intact.
+    private void checkPlace(Voter voter) {
+        if (!voter.isReady() || voter.isHung() || voter.source.file() == null) {
+            return;
+        }
+        try {
+            voter.probe(
+                    io.settings.ioTimeout(),
+                    () -> Participant.onPlatformThread(() -> {
+                        boolean isDisplaced = !voter.image.matches(Arrival.identify(voter)) && !voter.isRedirected();
+                        if (isDisplaced && !voter.isDisplaced) {
+                            io.report(
+                                    voter,
+                                    Operation.FLUSH,
+                                    new BlockException(Kind.GONE, voter + " has been deleted, moved or replaced"),
+                                    0,
+                                    ledger.size());
+                        }
+                        voter.isDisplaced = isDisplaced;
+                    }));
+        } catch (BlockException e) {
+            io.report(voter, Operation.FLUSH, e, 0, ledger.size());
+        }
+    }
+
+    private List<Voter> candidates() {
+        return ledger.query(() -> ledger.voters().stream()
+                .filter(it -> it.isOnline()
+                        && it.failure == null
+                        && !it.missed.isEmpty()
+                        && (io.settings.resyncs() || !compared.contains(it)))
+                .toList());
+    }
+
+    private long pendingBytes(List<Voter> children) {
+        return ledger.query(() -> ledger.unsettled(0, ledger.size()).count()
+                + children.stream().mapToLong(it -> it.missed.count()).sum());
+    }
+
+    /// Continues the pass over the unsettled and missed ranges. A child that fails is left out until the next round.
+    private boolean resync() throws BlockException {
+        long began = System.nanoTime();
+        if (cursor == 0) {
+            targets = candidates();
+        }
+        while (System.nanoTime() - began < INTERVAL.toNanos() && stopped.getCount() > 0) {
+            List<Voter> working = candidates();
+            Run next = ledger.query(() -> Stream.concat(
+                            Stream.of(ledger.nextUnsettled(cursor)),
+                            working.stream().map(it -> it.missed.next(cursor)))
+                    .min(Comparator.comparingLong(Run::first))
+                    .orElseThrow());
+            if (next.first() >= ledger.size()) {
+                passNanos += System.nanoTime() - began;
+                // After a failure the pass continues behind it, so that one unwritable sector does not stop the rest.
+                if (targets.stream().allMatch(it -> it.failure == null || !it.isOnline())) {
+                    endPass();
+                }
+                targets = working;
+                return false;
+            }
+            cursor = reader.repairStep(next.first(), next.end(), reader.usual, new AtomicLong());
+        }
+        passNanos += System.nanoTime() - began;
+        return true;
+    }
+
+    private void endPass() {
+        compared.addAll(targets);
+        compared.retainAll(ledger.voters());
+        long left = pendingBytes(candidates());
+        pausedUntilNanos = System.nanoTime() + (left > 0 && left == leftBytes ? PAUSE_FACTOR * passNanos : 0);
+        leftBytes = left;
+        cursor = 0;
+        passNanos = 0;
+    }
+}

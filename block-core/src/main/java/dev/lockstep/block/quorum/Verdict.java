@@ -1,0 +1,67 @@
+package dev.lockstep.block.quorum;
+
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import org.jspecify.annotations.Nullable;
+
+/// The outcome of the vote on one sector.
+///
+/// @param winner the index of the copy with the right data; -1 if there is none
+/// @param mayRead whether a client may receive that data
+/// @param mayOverwrite whether the evidence is strong enough to overwrite the other copies
+record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
+    /// What the state shows about a copy.
+    enum Standing {
+        /// It has every acknowledged write.
+        CURRENT,
+        /// It may lack a write.
+        OUTDATED,
+        /// Another program has exchanged or modified its image.
+        CHANGED
+    }
+
+    /// @param content null if the copy was not read
+    record Copy(Standing standing, @Nullable ByteBuffer content) {}
+
+    /// Decides among the copies of all children.
+    ///
+    /// Only current copies vote. The others can confirm the winner, which shows that they lack nothing there.
+    /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
+    /// quorum of their own.
+    ///
+    /// @param isUnsettled whether the version of any current copy is valid
+    static Verdict of(List<Copy> copies, QuorumSettings settings, boolean isUnsettled) {
+        List<@Nullable ByteBuffer> votes = new ArrayList<>();
+        int current = 0;
+        int changed = 0;
+        for (Copy copy : copies) {
+            votes.add(copy.standing == Standing.CURRENT ? copy.content : null);
+            current += copy.standing == Standing.CURRENT ? 1 : 0;
+            changed += copy.standing == Standing.CHANGED ? 1 : 0;
+        }
+        int winner = ReadVote.winner(votes, 1);
+        if (winner < 0) {
+            return new Verdict(-1, false, false);
+        }
+        ByteBuffer content = Objects.requireNonNull(votes.get(winner));
+        int won = 0;
+        int support = 0;
+        for (int index = 0; index < copies.size(); index++) {
+            boolean agrees = index == winner || content.equals(copies.get(index).content);
+            boolean hasVoted = votes.get(index) != null;
+            support += agrees || (isUnsettled && hasVoted) ? 1 : 0;
+            if (agrees && hasVoted) {
+                won++;
+                votes.set(index, null);
+            }
+        }
+        boolean isClear = isUnsettled || ReadVote.winner(votes, won) < 0;
+        boolean isContested = changed >= settings.threshold();
+        int electorate = current + (isContested ? changed : 0);
+        int toRead = settings.votes() ? Math.min(settings.threshold(), electorate) : 1;
+        int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
+        return new Verdict(winner, (isClear ? support : won) >= toRead, isClear && support >= toOverwrite);
+    }
+}

@@ -1,0 +1,177 @@
+package dev.lockstep.block.quorum;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.memory.NullDevice;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// One child of a quorum, whether it is open or not.
+final class Voter extends Participant {
+    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+    private static final Duration LOG_INTERVAL = Duration.ofMinutes(1);
+
+    /// What the quorum recognises a child by.
+    ///
+    /// @param place its absolute path, or its name
+    /// @param identity see [ImageIdentity#of]; empty if the child has never been open
+    /// @param modified the modification time of a regular file that is not in use; otherwise empty
+    record Image(String place, String identity, String modified) {
+        Image withModified(String time) {
+            return new Image(place, identity, time);
+        }
+
+        /// Whether `found` is this image, unmodified.
+        boolean matches(Image found) {
+            return identity.equals(found.identity) && (modified.isEmpty() || modified.equals(found.modified));
+        }
+    }
+
+    final ChildSource source;
+    final AtomicLong faults = new AtomicLong();
+    final AtomicLong repairedBytes = new AtomicLong();
+    volatile Image image;
+
+    /// The last error that did not concern just one range; null once the child works again.
+    volatile @Nullable BlockException failure;
+
+    /// Whether the open file is no longer found under its name.
+    volatile boolean isDisplaced;
+
+    /// Whether the child is open and has been recognised.
+    volatile boolean isAttached;
+
+    /// A cached write that has outlived its caller, and that later requests must not overtake.
+    private final AtomicReference<CountDownLatch> lateWrite = new AtomicReference<>(new CountDownLatch(0));
+
+    /// The copy of the state beside the child.
+    volatile @Nullable StateCopy copy;
+
+    // The lock of the [Ledger] guards the fields from here to `lostAt`. All ranges are in bytes.
+
+    /// Where the child may lack a write.
+    final RangeSet missed = new RangeSet();
+
+    /// Where the child was outvoted or could not be read.
+    final RangeSet damaged = new RangeSet();
+
+    /// The writes that no flush has begun to cover, and then those of each flush in flight.
+    final List<RangeSet> unflushed = new ArrayList<>(List.of(new RangeSet()));
+
+    /// Whether the child was exchanged or modified, so that its data in `missed` may also be newer than the others'.
+    boolean isChanged;
+
+    /// The number of writes that it has missed since it was in sync.
+    int misses;
+
+    /// The value of [Ledger#losses] after it last lost its unflushed writes.
+    long lostAt;
+
+    private volatile QuorumChild child;
+    private volatile BlockDevice device;
+    private volatile boolean isWriteOnly;
+    private volatile long nextLogNanos = System.nanoTime();
+
+    Voter(ChildSource source) {
+        this.source = source;
+        image = new Image(placeOf(source), "", "");
+        offline = new BlockException(Kind.GONE, source.name() + " is not open");
+        device = new NullDevice(0, Duration.ZERO, false);
+        child = new QuorumChild(source.name(), new Gate(device));
+    }
+
+    static String placeOf(ChildSource source) {
+        Path file = source.file();
+        return file == null ? source.name() : file.toAbsolutePath().normalize().toString();
+    }
+
+    QuorumChild child() {
+        return child;
+    }
+
+    void use(QuorumChild opened) {
+        child = opened;
+        device = opened.gate().device();
+        isWriteOnly = opened.gate().isWriteOnly();
+    }
+
+    /// Whether a graph change has put another device behind the gate since [#use].
+    boolean isRedirected() {
+        return isAttached && !device.equals(child.gate().device());
+    }
+
+    /// One worker executes all cached writes, so at most one of them has not ended.
+    void addLateWrite(CountDownLatch ended) {
+        lateWrite.updateAndGet(known -> ended.getCount() > 0 ? ended : known);
+    }
+
+    private CountDownLatch lateWrite() {
+        return Objects.requireNonNull(lateWrite.get());
+    }
+
+    /// Returns the gate for a request that may block.
+    Gate awaitGate() throws BlockException {
+        try {
+            if (lateWrite().getCount() > 0) {
+                lateWrite().await();
+            }
+            return child.gate();
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new BlockException(Kind.IO, this + ": the request was interrupted", e);
+        }
+    }
+
+    /// Whether the gate can be used without [#awaitGate].
+    boolean isReady() {
+        return isOnline() && lateWrite().getCount() == 0 && !isRedirected();
+    }
+
+    boolean isCalled(String name) {
+        return name.equals(source.name())
+                || name.equals(child.node())
+                || name.equals(child.gate().description())
+                || Path.of(name).toAbsolutePath().normalize().toString().equals(placeOf(source));
+    }
+
+    @Override
+    boolean isWriteOnly() {
+        return isWriteOnly;
+    }
+
+    /// Counts a fault, and logs it unless another was logged within the last minute.
+    void report(String fault) {
+        long count = faults.incrementAndGet();
+        if (System.nanoTime() - nextLogNanos >= 0) {
+            nextLogNanos = System.nanoTime() + LOG_INTERVAL.toNanos();
+            LOG.warn(
+                    "quorum child {} {}{}",
+                    isAttached ? child.gate().description() : this,
+                    fault,
+                    count == 1 ? "" : " (%d faults so far)".formatted(count));
+        }
+    }
+
+    /// Logs the end of a fault, and lets the next one be logged at once.
+    void reportInSync() {
+        nextLogNanos = System.nanoTime();
+        LOG.info("quorum child {} is in sync", this);
+    }
+
+    @Override
+    public String toString() {
+        return source.name();
+    }
+}

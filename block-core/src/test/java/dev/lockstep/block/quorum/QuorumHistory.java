@@ -1,0 +1,290 @@
+package dev.lockstep.block.quorum;
+
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.quorum.QuorumOptions.ReadPattern;
+import dev.lockstep.block.quorum.SimulatedDrive.Fault;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.stream.IntStream;
+
+/// One seeded history of a real quorum on [SimulatedDrive]s. It checks that:
+///
+/// - a read returns no data older than an acknowledged write, unless a power cut has taken an unflushed one;
+/// - no request fails while a single drive is affected and the others reach the threshold;
+/// - when all drives work again, a repair leaves every block right on every drive.
+final class QuorumHistory {
+    private static final int BLOCKS = 12;
+    private static final int STEPS = 120;
+    private static final int ROT = -1;
+    private static final Duration SHORT_TIMEOUT = Duration.ofMillis(400);
+
+    private final Random random;
+    private final QuorumSettings settings;
+    private final boolean hangs;
+    private final long base;
+    private final List<SimulatedDrive> drives = new ArrayList<>();
+    private final AtomicLong requestsLeft = new AtomicLong(Long.MAX_VALUE);
+    private final List<String> log = new ArrayList<>();
+
+    /// For each block, the versions that a read may return now, and after a power cut.
+    private final List<Set<Integer>> valid = new ArrayList<>();
+
+    private final List<Set<Integer>> validAfterCut = new ArrayList<>();
+
+    /// The drives that have had a fault since all were in sync.
+    private final Set<SimulatedDrive> affected = new HashSet<>();
+
+    private final Set<Integer> rotten = new HashSet<>();
+    private QuorumDevice quorum;
+    private int version;
+
+    QuorumHistory(long seed, Path directory, boolean keepsState, boolean hangs) throws IOException {
+        this.hangs = hangs;
+        random = Seeds.scrambled(seed);
+        int count = hangs ? 3 : 2 + random.nextInt(3);
+        int threshold = hangs || random.nextBoolean() ? count / 2 + 1 : 1 + random.nextInt(count);
+        boolean votes = random.nextInt(4) > 0;
+        boolean resyncs = random.nextBoolean();
+        var options = new QuorumOptions(threshold, votes ? ReadPattern.QUORUM : ReadPattern.FIFO, votes && resyncs);
+        settings = new QuorumSettings(
+                options, true, resyncs, hangs ? SHORT_TIMEOUT : Duration.ofMinutes(1), keepsState, null, null);
+        // Some histories cross the boundary between two regions of the write-intent bitmap.
+        base = random.nextInt(8) == 0 ? WriteIntentFile.REGION_BYTES - BLOCKS / 2 * SECTOR_BYTES : 0;
+        for (int index = 0; index < count; index++) {
+            drives.add(new SimulatedDrive(
+                    directory.resolve("d" + index), offset(BLOCKS), requestsLeft, SHORT_TIMEOUT.multipliedBy(3)));
+        }
+        for (int block = 0; block < BLOCKS; block++) {
+            valid.add(new HashSet<>(Set.of(0)));
+            validAfterCut.add(new HashSet<>(Set.of(0)));
+        }
+        log.add("seed %d, %d drives, %s".formatted(seed, count, settings));
+        quorum = SimulatedDrive.quorum(settings, drives);
+    }
+
+    void run() {
+        try {
+            for (int step = 0; step < STEPS; step++) {
+                step();
+                if (isKilled()) {
+                    restart();
+                }
+            }
+            heal();
+        } catch (IOException | RuntimeException | AssertionError e) {
+            throw new AssertionError(e + "\n" + String.join("\n", log) + "\n" + quorum.status(), e);
+        } finally {
+            drives.forEach(it -> it.set(Fault.NONE));
+            quorum.close();
+        }
+    }
+
+    private long offset(int block) {
+        return base + (long) block * SECTOR_BYTES;
+    }
+
+    private boolean isKilled() {
+        return requestsLeft.get() < 0;
+    }
+
+    private void step() throws IOException {
+        int first = random.nextInt(BLOCKS);
+        int end = Math.min(BLOCKS, first + 1 + random.nextInt(3));
+        SimulatedDrive drive = rotten.isEmpty()
+                ? drives.get(random.nextInt(drives.size()))
+                : affected.iterator().next();
+        switch (random.nextInt(32)) {
+            case 0, 1, 2, 3, 4, 5, 6, 7, 8 -> write(first, end);
+            case 9, 10 -> flush();
+            case 11, 12 -> {
+                drive.set(hangs && affected.isEmpty() ? Fault.HUNG : random.nextBoolean() ? Fault.FULL : Fault.DEAD);
+                affect(drive, drive.fault.toString());
+            }
+            case 13, 14, 15 -> {
+                log.add(drive.name() + " works");
+                drive.set(Fault.NONE);
+            }
+            case 16, 17 -> attempt("upkeep", () -> quorum.upkeep.round(true));
+            case 18 -> attempt("repair", () -> quorum.verify(true, null, (_, _) -> {}));
+            case 19 -> requestsLeft.set(random.nextInt(30));
+            case 20 -> restart();
+            case 21 -> heal();
+            case 22 -> damage(drive, first);
+            default -> read(first, end);
+        }
+    }
+
+    private void affect(SimulatedDrive drive, String fault) {
+        log.add(drive.name() + " " + fault);
+        affected.add(drive);
+    }
+
+    /// Causes a loss that only the other drives can make up for.
+    private void damage(SimulatedDrive drive, int block) throws IOException {
+        heal();
+        if (random.nextBoolean()) {
+            write(block, block + 1);
+            affect(drive, "loses its cache");
+            drive.cutPower(random);
+            flush();
+            // If that has failed, the write was never durable.
+            valid.get(block).addAll(validAfterCut.get(block));
+        } else if (random.nextBoolean()
+                && drives.size() > 2
+                && settings.votes()
+                && settings.isMajorityOf(drives.size())) {
+            affect(drive, "rots in block " + block);
+            rotten.add(block);
+            drive.image.cached.write(offset(block), content(ROT, 1), WriteFlag.NONE);
+        } else {
+            affect(drive, "is exchanged");
+            quorum.close();
+            drive.exchange();
+            restart();
+        }
+    }
+
+    private static ByteBuffer content(int version, int blocks) {
+        ByteBuffer data = ByteBuffer.allocate(blocks * SECTOR_BYTES);
+        while (data.hasRemaining()) {
+            data.putInt(version);
+        }
+        return data.flip();
+    }
+
+    private boolean attempt(String request, AbandonableCalls.Call call) {
+        log.add(request);
+        try {
+            call.run();
+            return !isKilled();
+        } catch (BlockException e) {
+            log.add("  " + e.getMessage());
+            // With a short time-out, a busy machine adds faults of its own.
+            assertTrue(
+                    hangs || isKilled() || affected.size() > Math.min(1, drives.size() - settings.threshold()),
+                    "a request has failed");
+            return false;
+        }
+    }
+
+    private void write(int first, int end) {
+        int written = random.nextInt(8) == 0 ? 0 : ++version;
+        boolean isDurable = random.nextInt(4) == 0;
+        Set<WriteFlag> flags = isDurable ? WriteFlag.DURABLE : WriteFlag.NONE;
+        ByteBuffer data = content(written, end - first);
+        boolean isDone = attempt("write %d to %d..%d %s".formatted(written, first, end, flags), () -> {
+            if (written == 0) {
+                quorum.zero(offset(first), data.limit(), flags);
+            } else if (isDurable || written % 2 == 0 || !quorum.writeNow(offset(first), data)) {
+                quorum.write(offset(first), data, flags);
+            }
+        });
+        for (int block = first; block < end; block++) {
+            // Without checksums, rot below an interrupted write looks like one of its versions.
+            valid.get(block).add(rotten.contains(block) ? ROT : written);
+            validAfterCut.get(block).add(rotten.contains(block) ? ROT : written);
+            valid.get(block).removeIf(_ -> isDone);
+            validAfterCut.get(block).removeIf(_ -> isDone && isDurable);
+            valid.get(block).add(written);
+            validAfterCut.get(block).add(written);
+        }
+    }
+
+    private void flush() {
+        if (attempt("flush", quorum::flush)) {
+            IntStream.range(0, BLOCKS).forEach(block -> validAfterCut.get(block).retainAll(valid.get(block)));
+        }
+    }
+
+    private void read(int first, int end) {
+        ByteBuffer data = ByteBuffer.allocate((end - first) * SECTOR_BYTES);
+        boolean isDone = attempt("read %d..%d".formatted(first, end), () -> {
+            Extent extent = quorum.extents(offset(first), data.limit()).getFirst();
+            boolean isHole = extent.kind() != Extent.Kind.DATA && extent.length() == data.limit();
+            if (!isHole && (first % 2 == 0 || !quorum.readNow(offset(first), data))) {
+                quorum.read(offset(first), data);
+            }
+        });
+        for (int block = first; isDone && block < end; block++) {
+            check(block, data.slice((block - first) * SECTOR_BYTES, SECTOR_BYTES));
+        }
+    }
+
+    private void check(int block, ByteBuffer found) {
+        assertTrue(
+                valid.get(block).contains(found.getInt(0)),
+                "block %d has version %d, not one of %s".formatted(block, found.getInt(0), valid.get(block)));
+        assertEquals(content(found.getInt(0), 1), found);
+    }
+
+    /// Stops the quorum cleanly, unless it is killed before or meanwhile, and starts it.
+    private void restart() throws IOException {
+        for (int attempts = 0; ; attempts++) {
+            quorum.close();
+            boolean cutsPower = random.nextBoolean();
+            log.add((isKilled() ? "kill" : "stop") + (cutsPower ? " and power cut" : ""));
+            for (SimulatedDrive drive : drives) {
+                drive.reset();
+                if (cutsPower) {
+                    drive.cutPower(random);
+                    IntStream.range(0, BLOCKS).forEach(block -> valid.get(block).addAll(validAfterCut.get(block)));
+                }
+                // A minority cannot know what the missing drives have received without it.
+                if (attempts > 0 || (drive.fault != Fault.FULL && !settings.isMajorityOf(drives.size()))) {
+                    drive.set(Fault.NONE);
+                }
+            }
+            requestsLeft.set(attempts == 0 && random.nextInt(4) == 0 ? random.nextInt(60) : Long.MAX_VALUE);
+            if (attempt("start", () -> quorum = SimulatedDrive.quorum(settings, drives))) {
+                return;
+            }
+            assertTrue(attempts < 3, "the quorum does not start");
+        }
+    }
+
+    private void heal() throws IOException {
+        log.add("heal");
+        requestsLeft.set(Long.MAX_VALUE);
+        drives.forEach(it -> it.set(Fault.NONE));
+        // The first attempt may be the one that notices a reset.
+        await().atMost(Duration.ofSeconds(20))
+                .pollInSameThread()
+                .pollDelay(Duration.ZERO)
+                .ignoreExceptionsInstanceOf(BlockException.class)
+                .untilAsserted(() -> {
+                    assertEquals(0, quorum.verify(true, null, (_, _) -> {}), "bytes that nothing decides");
+                    quorum.flush();
+                    quorum.status().forEach(it -> assertEquals(ChildStatus.State.IN_SYNC, it.state()));
+                    assertEquals(List.of(), quorum.stateProblems());
+                });
+        for (int block = 0; block < BLOCKS; block++) {
+            for (SimulatedDrive drive : drives) {
+                ByteBuffer found = ByteBuffer.wrap(DiskModel.read(drive.image.cached, offset(block), SECTOR_BYTES));
+                check(block, found);
+                valid.get(block).retainAll(Set.of(found.getInt(0)));
+            }
+            validAfterCut.get(block).retainAll(valid.get(block));
+        }
+        affected.clear();
+        rotten.clear();
+    }
+}
