@@ -266,7 +266,7 @@ final class QuorumHistory {
         requestsLeft.set(Long.MAX_VALUE);
         drives.forEach(it -> it.set(Fault.NONE));
         // The first attempt may be the one that notices a reset.
-        await().atMost(Duration.ofSeconds(20))
+        await().atMost(Duration.ofSeconds(10))
                 .pollInSameThread()
                 .pollDelay(Duration.ZERO)
                 .ignoreExceptionsInstanceOf(BlockException.class)

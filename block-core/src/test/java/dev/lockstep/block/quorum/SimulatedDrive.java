@@ -45,7 +45,6 @@ final class SimulatedDrive implements ChildSource {
 
     final Path path;
     final Contents image;
-    final AtomicLong writtenBytes = new AtomicLong();
     final AtomicInteger hungRequests = new AtomicInteger();
     volatile Fault fault = Fault.NONE;
 
@@ -58,7 +57,7 @@ final class SimulatedDrive implements ChildSource {
 
     /// A file.
     final class Contents {
-        final MemoryDevice cached;
+        volatile MemoryDevice cached;
 
         /// The versions that each sector has had since the last flush, before its present one.
         private final Map<Long, List<ByteBuffer>> earlier = new TreeMap<>();
@@ -124,7 +123,7 @@ final class SimulatedDrive implements ChildSource {
     void exchange() throws IOException {
         for (Contents file : List.of(image, state)) {
             file.earlier.clear();
-            file.cached.discard(0, file.cached.size());
+            file.cached = new MemoryDevice(file.cached.size());
         }
         Path fresh = Files.setLastModifiedTime(Files.createFile(path.resolveSibling("new")), FileTime.fromMillis(0));
         Files.move(fresh, path, StandardCopyOption.REPLACE_EXISTING);
@@ -217,7 +216,6 @@ final class SimulatedDrive implements ChildSource {
                 if (file.equals(image) && fault == Fault.FULL) {
                     throw new BlockException(Kind.NO_SPACE, name() + " is full");
                 }
-                writtenBytes.addAndGet(file.equals(image) ? source.remaining() : 0);
                 file.write(offset, source);
             });
         }

@@ -1,0 +1,316 @@
+package dev.lockstep.block.quorum;
+
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import dev.lockstep.block.WriteFlag;
+import org.junit.jupiter.api.AfterEach;
+import dev.lockstep.block.open.Inherited;
+import java.nio.file.Files;
+import java.util.Random;
+import dev.lockstep.block.graph.Graph;
+import java.nio.file.attribute.FileTime;
+import java.util.Arrays;
+import dev.lockstep.block.open.Option;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import java.util.UUID;
+import dev.lockstep.block.checksum.RangeSet;
+import java.time.Duration;
+import java.util.List;
+import java.io.RandomAccessFile;
+import dev.lockstep.block.open.Options;
+import java.nio.file.StandardCopyOption;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.provider.ValueSource;
+import dev.lockstep.block.open.Opened;
+import java.util.ArrayList;
+import org.junit.jupiter.params.ParameterizedTest;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.open.Registry;
+import java.util.concurrent.atomic.AtomicLong;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.open.QuorumEdge;
+import dev.lockstep.block.MemoryTempDir;
+import java.io.IOException;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.file.FileOptions;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import dev.lockstep.block.Seeds;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.BeforeEach;
+
+import static org.awaitility.Awaitility.await;
+
+import dev.lockstep.block.quorum.ChildStatus.State;
+
+/// A quorum of real files across restarts.
+class QuorumStateTest {
+    private static final int SIZE = 1 << 20;
+    private static final int BLOCK = 4096;
+    private static final String FIFO = "vote-threshold=1,read-pattern=fifo";
+    private static final String MAJORITY = "vote-threshold=2";
+
+    @TempDir(factory = MemoryTempDir.class)
+    private Path directory;
+
+    private final Graph graph = new Graph();
+    private Opened opened;
+
+    @BeforeEach
+    void createImages() throws IOException {
+        for (String name : List.of("a", "b", "c")) {
+            Files.createDirectory(directory.resolve(name));
+            create(name);
+        }
+    }
+
+    @AfterEach
+    void stop() throws BlockException {
+        if (opened != null) {
+            opened.close();
+        }
+        assertEquals(List.of(), graph.nodes());
+    }
+
+    private Path image(String name) {
+        return directory.resolve(name).resolve(name + ".raw");
+    }
+
+    private void create(String name) throws IOException {
+        Files.deleteIfExists(image(name));
+        FileDevice.create(FileOptions.of(image(name)), SIZE).close();
+    }
+
+    private void unplug(String name) throws IOException {
+        stop();
+        Files.move(directory.resolve(name), directory.resolve(name + ".away"));
+    }
+
+    private void plug(String name) throws IOException {
+        Files.move(directory.resolve(name + ".away"), directory.resolve(name));
+    }
+
+    private Options file(String name) {
+        return Options.EMPTY.with("driver", "file").with("filename", image(name).toString());
+    }
+
+    /// @param children one letter for each
+    private QuorumDevice start(String options, String children) throws BlockException {
+        stop();
+        Options tree = Options.EMPTY.with("driver", "quorum")
+                .with("children", new Option.Items(children.chars().<Option>mapToObj(it -> file(Character.toString(it))).toList()));
+        for (String option : options.split(",", -1)) {
+            tree = tree.with(option.split("=", 2)[0], option.split("=", 2)[1]);
+        }
+        opened = Registry.ofCore().open(graph, tree, Inherited.NOTHING);
+        return (QuorumDevice) opened.root().bare();
+    }
+
+    private static void write(QuorumDevice quorum, long offset, int value) throws BlockException {
+        byte[] data = new byte[BLOCK];
+        Arrays.fill(data, (byte) value);
+        quorum.write(offset, ByteBuffer.wrap(data), WriteFlag.DURABLE);
+    }
+
+    private static int read(QuorumDevice quorum, long offset) throws BlockException {
+        return DiskModel.read(quorum, offset, BLOCK)[0];
+    }
+
+    private static List<State> states(QuorumDevice quorum) {
+        return quorum.status().stream().map(ChildStatus::state).toList();
+    }
+
+    private void repair(QuorumDevice quorum, String preferred, int expected) throws IOException {
+        assertEquals(0, quorum.verify(true, preferred == null ? null : image(preferred).toString(), (_, _) -> {}));
+        assertInSync(quorum, expected);
+    }
+
+    private static void assertInSync(QuorumDevice quorum, int expected) throws IOException {
+        for (ChildStatus child : quorum.status()) {
+            assertEquals(State.IN_SYNC, child.state());
+            assertEquals(expected, Files.readAllBytes(Path.of(child.name()))[0]);
+            assertEquals(-1, Files.mismatch(Path.of(child.name()), Path.of(quorum.status().getFirst().name())));
+        }
+    }
+
+    /// Leaves 1 in the first block of `a`, and 2 in that of the others.
+    private void outdateFirst(String options, String children) throws IOException {
+        write(start(options, children), 0, 1);
+        unplug("a");
+        write(start(options, children), 0, 2);
+        stop();
+        plug("a");
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {FIFO, "vote-threshold=1", MAJORITY, FIFO + ",read-only=on"})
+    void neither_an_outdated_nor_an_empty_child_serves_a_read_or_wins_a_repair(String options) throws IOException {
+        outdateFirst(MAJORITY, "abc");
+        create("b");
+
+        QuorumDevice quorum = start(options, "abc");
+        assertEquals(List.of(State.OUTDATED, State.OUTDATED, State.IN_SYNC), states(quorum));
+        assertEquals(2, read(quorum, 0));
+        repair(start(MAJORITY, "cab"), null, 2);
+    }
+
+    @Test
+    void a_child_that_returns_receives_only_what_it_lacks_and_grows() throws IOException {
+        write(start(MAJORITY, "abc"), BLOCK, 1);
+        unplug("b");
+        QuorumDevice quorum = start(MAJORITY + ",resync=on", "abc");
+        write(quorum, 0, 2);
+        quorum.grow(2L * SIZE);
+        write(quorum, SIZE, 3);
+        assertEquals(State.OFFLINE, states(quorum).get(1));
+        assertThrows(BlockException.class, () -> quorum.resize(SIZE));
+
+        plug("b");
+
+        await().until(() -> states(quorum).get(1) == State.IN_SYNC);
+        assertInSync(quorum, 2);
+        assertEquals(2 * BLOCK, quorum.status().get(1).repairedBytes());
+        assertEquals(3, opened.root().children().size());
+    }
+
+    @Test
+    void two_images_that_were_restored_in_place_do_not_outvote_the_third() throws IOException {
+        write(start(MAJORITY, "abc"), 0, 1);
+        byte[] backup = Files.readAllBytes(image("a"));
+        write(start(MAJORITY, "abc"), 0, 2);
+        stop();
+        for (String name : List.of("a", "b")) {
+            Files.setLastModifiedTime(Files.write(image(name), backup), FileTime.fromMillis(0));
+        }
+
+        QuorumDevice quorum = start(MAJORITY, "abc");
+        assertThrows(BlockException.class, () -> read(quorum, 0));
+        assertEquals(0, read(quorum, BLOCK));
+        assertEquals(BLOCK, quorum.verify(true, null, (_, _) -> {}));
+        repair(quorum, "c", 2);
+    }
+
+    @Test
+    void copies_of_all_images_keep_their_missed_ranges() throws IOException {
+        outdateFirst(FIFO, "ab");
+        for (String name : List.of("a", "b")) {
+            Files.move(Files.copy(image(name), directory.resolve("copy")), image(name), StandardCopyOption.REPLACE_EXISTING);
+        }
+
+        assertEquals(2, read(start(FIFO, "ab"), 0));
+        repair(start(FIFO, "ab"), null, 2);
+    }
+
+    @Test
+    void children_that_were_written_separately_need_a_choice() throws IOException {
+        outdateFirst(FIFO, "ab");
+        unplug("b");
+        QuorumDevice alone = start(FIFO, "ab");
+        write(alone, BLOCK, 3);
+        plug("b");
+        long _ = alone.verify(true, null, (_, _) -> {});
+        assertEquals(State.OFFLINE, states(alone).getLast());
+
+        assertTrue(assertThrows(BlockException.class, () -> start(FIFO, "ab")).getMessage().contains("split brain"));
+        repair(start(FIFO + ",prefer=" + image("b"), "ab"), null, 2);
+        assertEquals(0, read(start(FIFO, "ab"), BLOCK));
+    }
+
+    @Test
+    void a_state_in_another_place_outlives_the_only_current_child() throws IOException {
+        String options = FIFO + ",state=" + directory.resolve("state");
+        outdateFirst(options, "ab");
+        unplug("b");
+
+        QuorumDevice quorum = start(options, "ab");
+        assertEquals(List.of(directory.resolve("state")), quorum.stateFiles());
+        assertThrows(BlockException.class, () -> read(quorum, 0));
+        assertThrows(BlockException.class, () -> quorum.removeChild(image("b").toString()));
+        assertEquals(0, quorum.verify(true, image("a").toString(), (_, _) -> {}));
+        assertEquals(1, read(quorum, 0));
+        quorum.removeChild(image("b").toString());
+    }
+
+    @Test
+    void another_file_is_not_taken_for_the_state() throws IOException {
+        Path notes = Files.writeString(directory.resolve("notes"), "keep");
+        assertThrows(BlockException.class, () -> start(FIFO + ",state=" + notes, "ab"));
+        assertEquals("keep", Files.readString(notes));
+    }
+
+    @Test
+    void one_intact_slot_of_one_state_file_is_enough() throws IOException {
+        outdateFirst(FIFO, "abc");
+        Files.delete(Path.of(image("b") + StateCopy.SUFFIX));
+        try (var file = new RandomAccessFile(image("c") + StateCopy.SUFFIX, "rw")) {
+            file.seek(40);
+            file.writeLong(-1);
+        }
+
+        assertEquals(2, read(start(FIFO, "abc"), 0));
+        assertTrue(Files.exists(Path.of(image("b") + StateCopy.SUFFIX)));
+    }
+
+    @Test
+    void a_child_that_another_program_uses_does_not_count_as_missing() throws IOException {
+        try (var _ = FileDevice.open(FileOptions.of(image("b")))) {
+            assertEquals(Kind.DENIED, assertThrows(BlockException.class, () -> start(MAJORITY, "abc")).kind());
+        }
+    }
+
+    @Test
+    void a_replaced_child_is_outdated_at_the_next_start() throws IOException {
+        QuorumDevice quorum = start(FIFO, "ab");
+        write(quorum, 0, 1);
+        quorum.replace(image("a").toString(), QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("c")), (_, _) -> {});
+        write(quorum, 0, 2);
+
+        assertInSync(start(FIFO, "cb"), 2);
+        assertEquals(2, read(start(FIFO, "ab"), 0));
+    }
+
+    @Test
+    @Slow
+    void the_late_write_of_a_hung_child_does_not_undo_a_newer_one() throws IOException {
+        List<SimulatedDrive> drives = new ArrayList<>();
+        for (String name : List.of("x", "y", "z")) {
+            drives.add(new SimulatedDrive(directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ofMinutes(5)));
+        }
+        SimulatedDrive hung = drives.getFirst();
+        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
+        try (QuorumDevice quorum = SimulatedDrive.quorum(settings, drives)) {
+            write(quorum, 0, 1);
+            hung.set(SimulatedDrive.Fault.HUNG);
+            assertFalse(quorum.writeNow(0, ByteBuffer.allocate(BLOCK)));
+            write(quorum, 0, 2);
+            write(quorum, 0, 3);
+            boolean _ = quorum.upkeep.round(true);
+            assertEquals(State.OFFLINE, states(quorum).getFirst());
+            assertEquals(3, read(quorum, 0));
+
+            hung.set(SimulatedDrive.Fault.NONE);
+
+            await().until(() -> !quorum.upkeep.round(true) && states(quorum).getFirst() == State.IN_SYNC);
+            assertEquals(0, hung.hungRequests.get());
+            assertEquals(3, DiskModel.read(hung.image.cached, 0, 1)[0]);
+        }
+    }
+
+    @Test
+    void any_number_of_missed_writes_fits_into_the_record() throws IOException {
+        Ledger ledger = new Ledger();
+        ledger.setChildren(start(FIFO, "ab").sources().stream().map(Voter::new).toList());
+        ledger.setSize(1L << 50);
+        long[] offsets = new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
+
+        for (long offset : offsets) {
+            assertTrue(ledger.commitWrite(ledger.voters().subList(0, 1), offset, offset + BLOCK, false, 0));
+        }
+
+        RangeSet missed = StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of()).encode()).children().getLast().missed();
+        assertTrue(Arrays.stream(offsets).allMatch(it -> missed.within(it, it + BLOCK).count() == BLOCK));
+    }
+}
