@@ -46,12 +46,7 @@ public final class ImageIdentity {
 
     /// Whether the file system of a regular file has times of birth. Otherwise Java reports modification times instead.
     public static boolean reportsBirthTime(Path file) throws IOException {
-        return hasBirthTime(file) || hasBirthTime(file.toRealPath().resolve(".."));
-    }
-
-    private static boolean hasBirthTime(Path path) throws IOException {
-        BasicFileAttributes attributes = Files.readAttributes(path.normalize(), BasicFileAttributes.class);
-        return !attributes.creationTime().equals(attributes.lastModifiedTime());
+        return Posix.hasBirthTime(file.toRealPath().toString());
     }
 
     /// Removes the device number from a line, because it may change at a reboot.

@@ -63,6 +63,7 @@ final class Posix {
     private static final int AT_STATX_DONT_SYNC = 0x4000;
     private static final int STATX_SIZE = 0x200;
     private static final int STATX_BASIC_STATS = 0x7ff;
+    private static final int STATX_BTIME = 0x800;
     private static final int STATX_DIOALIGN = 0x2000;
 
     private static final Libc.Function OPEN = Libc.function("open");
@@ -227,6 +228,15 @@ final class Posix {
                         Errno.kind(result), "cannot read the attributes of %s: %s".formatted(name, Errno.text(result)));
             }
             return Stat.of(fields(out));
+        }
+    }
+
+    /// Whether the file system reports a time of birth for the file at an absolute path.
+    static boolean hasBirthTime(String path) {
+        try (Arena arena = Arena.ofConfined()) {
+            MemorySegment out = arena.allocate(Stat.BYTES, Long.BYTES);
+            int result = intCall(STATX, 0, Libc.text(arena, path), 0, STATX_BTIME, out.address());
+            return result == 0 && (fields(out).getInt(0) & STATX_BTIME) != 0;
         }
     }
 
