@@ -252,18 +252,22 @@ final class Membership {
             return;
         }
         try {
-            try (var _ = io.lockAll()) {
-                if (voter.isHung() || !ledger.all().contains(voter)) {
-                    return;
+            if (voter.isAttached) {
+                try (var _ = io.lockAll()) {
+                    if (!voter.isHung()) {
+                        detach(voter, Objects.requireNonNullElse(voter.failure, io.invalid("it is being reconnected")));
+                        ledger.reopen(voter);
+                    }
                 }
-                detach(
-                        voter,
-                        Objects.requireNonNullElse(
-                                voter.isOnline() ? voter.failure : voter.offline,
-                                io.invalid("it is being reconnected")));
-                ledger.reopen(voter);
+            }
+            if (voter.isAttached || voter.isHung() || !ledger.all().contains(voter)) {
+                return;
             }
             Arrival arrival = Arrival.open(io, voter, true);
+            BlockException failure = arrival.failure();
+            if (failure != null) {
+                throw failure;
+            }
             try (var _ = io.lockAll()) {
                 admitAlone(arrival, true);
             }

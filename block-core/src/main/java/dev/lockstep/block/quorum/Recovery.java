@@ -76,8 +76,13 @@ final class Recovery {
             recoverFromCrash(record, known);
         }
         for (Arrival arrival : arrivals) {
+            Voter voter = arrival.voter();
+            if (survivor != null && arrival.isOpen()) {
+                voter.image = arrival.image();
+                voter.isChanged = false;
+            }
             if (survivor != null && !arrival.equals(survivor)) {
-                ledger.mark(() -> arrival.voter().missed.add(0, ledger.size()));
+                ledger.mark(() -> voter.missed.add(0, ledger.size()));
             }
         }
     }
