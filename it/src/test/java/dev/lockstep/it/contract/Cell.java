@@ -12,7 +12,9 @@ import java.util.Locale;
 record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     enum Kind {
         /// Three children that vote on every read, with a threshold of two.
-        QUORUM(3),
+        QUORUM_VOTE(3),
+/// Two children with a threshold of one, of which the first serves the reads.
+QUORUM_FIFO(2),
         PAIR_SYNC(2),
         PAIR_CHECKPOINT(2),
         PAIR_COLO(2),
@@ -33,7 +35,11 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
             return this == PAIR_CHECKPOINT || this == PAIR_COLO;
         }
 
-        boolean isPair() {
+        boolean isQuorum() {
+return this == QUORUM_VOTE || this == QUORUM_FIFO;
+}
+
+boolean isPair() {
             return this == PAIR_SYNC || hasCheckpoints();
         }
     }
@@ -101,15 +107,17 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
 
     private boolean hasPart() {
         return switch (part) {
-            case DATA, BITMAP, STATE -> true;
-            case CHECKSUMS -> kind != Kind.QUORUM;
+            case DATA, STATE -> true;
+// A quorum has its bitmap in its state file.
+case BITMAP -> !kind.isQuorum() || !has(Damage.NO_SPACE, Damage.DELETED, Damage.OLDER);
+            case CHECKSUMS -> !kind.isQuorum();
             case JOURNAL -> kind.hasMembers() || (kind.hasCheckpoints() && role == Role.SECONDARY);
         };
     }
 
     private boolean hasOperation() {
         return switch (then) {
-            case CRASH, CRASH_OF_PEER, SWITCHOVER -> kind != Kind.QUORUM;
+            case CRASH, CRASH_OF_PEER, SWITCHOVER -> !kind.isQuorum();
             case REVERT -> kind.hasMembers() || kind.hasCheckpoints();
             default -> true;
         };
@@ -120,7 +128,12 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
         return !Collections.disjoint(List.of(kind, damage, part, role, then), List.of(values));
     }
 
-    /// Returns what the cells that differ only in their operation have in common.
+    /// Whether the damage strikes while a host is down.
+boolean stopsHost() {
+return then.compareTo(Operation.READ) < 0;
+}
+
+/// Returns what the cells that differ only in their operation have in common.
     List<Enum<?>> row() {
         return List.of(kind, damage, part, role);
     }

@@ -6,11 +6,13 @@ enum Clause {
     RIGHT_DATA,
     /// No read of a snapshot or a checkpoint returns other data than the disk had then.
 RIGHT_SNAPSHOT,
+/// The disk does not return to its checkpoint by itself.
+NO_ROLLBACK,
 /// No request of a client fails.
     NO_ERROR,
     /// The disk is served without an operator's help.
     UNATTENDED,
-    /// A copy that was not damaged still has every acknowledged write.
+    /// The data of a copy that was not damaged survives, and is served.
     GOOD_COPY,
     /// Copies that are reported as in sync, and that pass a verification, have the right data.
     TRUE_STATUS,

@@ -3,7 +3,6 @@ package dev.lockstep.it.contract;
 import static dev.lockstep.it.contract.Scenario.BLOCK;
 
 import dev.lockstep.it.contract.Cell.Damage;
-import dev.lockstep.it.contract.Cell.Part;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -32,18 +31,19 @@ final class Injury implements AutoCloseable {
     private static final byte[] ZEROES = new byte[BLOCK];
 
     private final Cell cell;
-    private final Path host;
+    private final Redundancy disk;
+private final Path host;
     private final List<String> globs;
     private final Random random;
     private Map<Path, Version> older = Map.of();
     private final List<FaultyDrive> faults = new ArrayList<>();
     private String place = "nothing";
 
-    /// @param globs the part's files, relative to the host's directory
-    Injury(Cell cell, Path host, List<String> globs, Random random) {
-        this.cell = cell;
-        this.host = host;
-        this.globs = globs;
+    Injury(Cell cell, Redundancy disk, Random random) {
+this.cell = cell;
+this.disk = disk;
+host = disk.host(cell.victim());
+globs = disk.files(cell.part());
         this.random = random;
         }
 
@@ -76,7 +76,7 @@ place = "nothing new";
         read().forEach((file, now) -> now.pages.forEach((offset, content) -> {
             Version old = older.get(file);
             byte[] before = Arrays.copyOf(old == null ? ZEROES : old.page(offset), content.length);
-            if (!Arrays.equals(before, content) && (cell.part() != Part.DATA || offset == Scenario.DAMAGED)) {
+            if (!Arrays.equals(before, content) && disk.holds(cell.part(), offset)) {
                 pages.add(new Page(file, offset, cell.has(Damage.DROPPED_WRITE) ? before : content));
             }
         }));

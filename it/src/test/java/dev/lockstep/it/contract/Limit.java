@@ -2,6 +2,7 @@ package dev.lockstep.it.contract;
 
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.it.contract.Cell.Damage;
+import dev.lockstep.it.contract.Cell.Kind;
 import dev.lockstep.it.contract.Cell.Operation;
 import dev.lockstep.it.contract.Cell.Part;
 import java.util.Optional;
@@ -11,20 +12,32 @@ import java.util.stream.Stream;
 /// The cells that cannot hold, and the clauses that they may breach. All other clauses still apply to them.
 /// `docs/guarantees.md` has each under its title, with the remedy.
 enum Limit {
-/// A write needs the minimum of copies, and a role change needs the state of the nodes that remain.
-NO_SPACE("A host has no space while another one is away", Clause.NO_ERROR, Clause.UNATTENDED),
+/// A quorum has no checksums.
+NO_VOTE("A quorum that does not vote has wrong data in a child", Clause.RIGHT_DATA, Clause.DECIDED),
 
-/// A write to the newest segment leaves no trace elsewhere.
-OLDER_JOURNAL("A journal loses its newest entries", Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
+    /// The checksums of recent writes are not durable, so a damaged block looks like an unflushed write.
+    TWO_COPIES_CRASH("Both of two hosts crash soon after a write", Clause.RIGHT_DATA, Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
 
-    /// The peer is down, or outdated, when the damage strikes. No second copy has every write.
-    ONLY_COPY("The only current copy is damaged", Clause.NO_ERROR, Clause.UNATTENDED),
+    /// The primary continues alone, and cannot wait for a peer that may never return.
+    PEER_AWAY("The only good copy is away", Clause.NO_ERROR, Clause.REVERTIBLE),
 
-    /// Without an arbiter, a secondary cannot tell a primary that has lost its records from a new host.
-    MANUAL_FAILOVER("A pair without an arbiter loses its primary's files", Clause.UNATTENDED),
+    /// No other copy has the write, or can prove that it has.
+    ONLY_COPY("The only current copy loses a write or a checksum", Clause.GOOD_COPY),
+
+    /// A write needs the minimum of copies, and a node cannot join or take a role without storing that.
+    NO_SPACE("A host has no space while the copies are not in sync", Clause.NO_ERROR, Clause.UNATTENDED),
+
+    /// A node cannot know whether a silent or blank peer has served alone.
+    NO_ARBITER("A node of a pair without an arbiter loses its image or its state", Clause.UNATTENDED),
+
+    /// The secondary's guest continues from its own state, to which only the checkpoint fits.
+    COLO_FAILOVER("The primary's disk fails in `colo` mode", Clause.NO_ERROR, Clause.NO_ROLLBACK),
 
     /// The primary keeps no before-images.
-    CHECKPOINT("A checkpoint has only one copy", Clause.REVERTIBLE, Clause.NO_ERROR);
+    CHECKPOINT("A pair's checkpoint is damaged", Clause.REVERTIBLE, Clause.NO_ERROR, Clause.GOOD_COPY),
+
+    /// An entry in the open segment leaves no trace elsewhere.
+    JOURNAL_TAIL("A snapshot journal loses its newest entries in a crash", Clause.RIGHT_SNAPSHOT, Clause.DECIDED);
 
     final String title;
 
@@ -41,12 +54,20 @@ OLDER_JOURNAL("A journal loses its newest entries", Clause.RIGHT_SNAPSHOT, Claus
     }
 
     private boolean covers(Cell cell) {
+        boolean two = cell.kind().copies == 2;
+        boolean alone = two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER);
+        boolean outdated = cell.has(Damage.OLDER, Damage.DROPPED_WRITE);
+        boolean data = cell.has(Part.DATA);
         return switch (this) {
-            case NO_SPACE -> cell.has(Damage.NO_SPACE) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER);
-case OLDER_JOURNAL -> false;
-case ONLY_COPY -> cell.kind().copies == 2 && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC) && cell.has(Damage.OLDER) && cell.has(Part.DATA, Part.CHECKSUMS);
-            case MANUAL_FAILOVER -> cell.kind().isPair() && (cell.has(Part.STATE, Damage.NO_SPACE) || (cell.has(Part.DATA) && cell.has(Damage.DELETED, Damage.OLDER)));
-case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && cell.has(Operation.REVERT, Operation.READ);
+            case NO_VOTE -> cell.has(Kind.QUORUM_FIFO) && data && (outdated || cell.has(Damage.ROT));
+case TWO_COPIES_CRASH -> two && data && cell.has(Operation.CRASH_OF_ALL) && (outdated || cell.has(Damage.ROT));
+            case PEER_AWAY -> alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
+            case ONLY_COPY -> PEER_AWAY.covers(cell) && cell.has(Damage.OLDER, Part.CHECKSUMS);
+            case NO_SPACE -> cell.has(Damage.NO_SPACE) && cell.stopsHost();
+            case NO_ARBITER -> cell.kind().isPair() && (cell.stopsHost() || cell.has(Operation.REVERT)) && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
+            case COLO_FAILOVER -> cell.has(Kind.PAIR_COLO) && data && cell.has(Damage.NO_SPACE, Damage.DELETED);
+            case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && (cell.has(Operation.REVERT) || (cell.has(Kind.PAIR_COLO) && cell.has(Operation.READ) && cell.has(Part.JOURNAL)));
+            case JOURNAL_TAIL -> cell.kind().hasMembers() && cell.has(Part.JOURNAL) && outdated && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
         };
     }
 }

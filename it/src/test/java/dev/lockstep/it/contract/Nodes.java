@@ -94,7 +94,8 @@ final class Nodes extends Redundancy {
                 .listen(socket(copy, "target"))
                 .monitor(socket(copy, "monitor"))
                 .heartbeatTimeout(Duration.ofSeconds(cell.kind().hasMembers() ? 5 : 30))
-                .clientTimeout(TIMEOUT);
+                .ioTimeout(Duration.ofSeconds(cell.has(Damage.SLOW_READ_ERROR) ? 10 : 30))
+.clientTimeout(TIMEOUT);
         if (cell.kind().hasMembers()) {
             options.members(name(copy), copies().stream().map(this::member).toList()).arbiter(arbiter);
         } else {
@@ -268,7 +269,7 @@ void disconnect() {
             
     }
 
-    private boolean isInSync() {
+    boolean isInSync() {
         return nodes.values().stream().map(ReplicaNode::status).allMatch(it -> it.state() == State.RUNNING && it.inSync());
     }
 

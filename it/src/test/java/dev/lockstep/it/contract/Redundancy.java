@@ -84,14 +84,19 @@ abstract class Redundancy implements Closeable {
     /// Returns the globs of a part's files, relative to [#host].
     abstract List<String> files(Part part);
 
-    /// Starts on empty images, and returns when all are in sync.
+    /// Whether damage to a part may hit the page at an offset of its files.
+boolean holds(Part part, long offset) {
+return part != Part.DATA || offset == Scenario.DAMAGED;
+}
+
+/// Starts on empty images, and returns when all are in sync.
     abstract void create() throws Exception;
 
     /// Returns the disk of the client, which stays connected until its host stops.
     abstract BlockDevice client() throws Exception;
 
-    /// Makes the next [#client] a new connection.
-abstract void disconnect();
+    /// Makes the next [#client] a new connection, if it is one.
+void disconnect() {}
 
 /// Stops copies cleanly.
     abstract void stop(List<Integer> copies) throws Exception;

@@ -29,6 +29,7 @@ import java.util.Random;
 import java.util.SequencedMap;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.stream.IntStream;
 
 /// Runs cells of one row on the same disk, and holds them to each [Clause]. Each cell ends with a repaired disk.
 ///
@@ -62,8 +63,8 @@ private final SequencedMap<Nonce, byte[]> snapshots = new LinkedHashMap<>();
     Scenario(Cell cell, Path directory, ArbiterOptions arbiter) {
         this.cell = cell;
         random = Seeds.scrambled(Seeds.get() * 31 + cell.toString().hashCode());
-        disk = new Nodes(cell, directory, this, arbiter);
-injury = new Injury(cell, disk.host(cell.victim()), disk.files(cell.part()), random);
+        disk = cell.kind().isQuorum() ? new Quorum(cell, directory, this) : new Nodes(cell, directory, this, arbiter);
+injury = new Injury(cell, disk, random);
     }
 
     void run(Cell next) throws Exception {
@@ -79,7 +80,9 @@ injury = new Injury(cell, disk.host(cell.victim()), disk.files(cell.part()), ran
         checkReads();
 checkSnapshots();
         write(LATER + BLOCK, BLOCK, WriteFlag.DURABLE);
-        checkGoodCopy();
+        if (!isRollback() && !waives(Clause.NO_ROLLBACK)) {
+checkGoodCopy();
+}
         repair();
         checkReads();
 injury.close();
@@ -119,7 +122,7 @@ injury.close();
             snapshot();
         }
         if (cell.kind().hasCheckpoints()) {
-            nodes().checkpoint();
+            command(nodes()::checkpoint);
             checkpoint = content.clone();
 if (cell.has(Part.JOURNAL)) {
 injury.remember();
@@ -133,7 +136,7 @@ injury.remember();
     }
 
     private void operate() throws Exception {
-        if (!cell.has(Operation.RESTART, Operation.CRASH, Operation.CRASH_OF_PEER, Operation.CRASH_OF_ALL, Operation.RESYNC)) {
+        if (!cell.stopsHost()) {
             injury.inflict();
         }
         switch (cell.then()) {
@@ -232,11 +235,17 @@ snapshots.pollFirstEntry();
     }
 
     private void rollBack() throws Exception {
-        write(DAMAGED, BLOCK, WriteFlag.DURABLE);
+        if (!cell.has(Damage.NO_SPACE)) {
+            write(DAMAGED, BLOCK, WriteFlag.DURABLE);
+        }
+        if (!nodes().isInSync()) {
+            breach(Clause.REVERTIBLE, "the secondary has left the pair");
+            return;
+        }
         cutPower(List.of(0));
         try {
             nodes().rollBack();
-            content = checkpoint;
+            content = checkpoint.clone();
         } catch (QmpException e) {
             breach(Clause.REVERTIBLE, e.description());
         }
@@ -271,8 +280,12 @@ snapshots.pollFirstEntry();
         });
     }
 
-    private void repair() {
+    private void repair() throws Exception {
         injury.freeSpace();
+        if (waives(Clause.NO_ROLLBACK)) {
+            disk.recover();
+            checkReads();
+        }
         retry("a verification without faults", () -> {
             disk.recover();
             if (disk.verify()) {
@@ -307,32 +320,57 @@ snapshots.pollFirstEntry();
             breach(Clause.NO_ERROR, e.getMessage());
             injury.freeSpace();
             disk.disconnect();
-            if (cell.has(Damage.NO_SPACE)) {
+            if (!isRollback()) {
                 disk.recover();
-            } else {
+            }
+            if (waives(Clause.NO_ROLLBACK)) {
                 restoreBackup();
             }
+            repeat(request);
+        }
+    }
+
+    private void repeat(Redundancy.Step request) throws Exception {
+        try {
+            request.run();
+        } catch (BlockException e) {
+            breach(Clause.GOOD_COPY, e.getMessage());
+            restoreBackup();
             request.run();
         }
     }
 
+    private boolean isRollback() {
+        return cell.has(Operation.REVERT) && cell.kind().isPair();
+    }
+
     /// Writes the data again after a limit has cost some. The snapshots may share the loss.
     private void restoreBackup() throws Exception {
-        disk.client().write(0, ByteBuffer.wrap(content), WriteFlag.DURABLE);
+        retry("the restore", () -> {
+disk.disconnect();
+disk.client().write(0, ByteBuffer.wrap(content), WriteFlag.DURABLE);
+return true;
+});
         snapshots.clear();
     }
 
     private void checkReads() throws Exception {
         request(() -> {
-            Optional<String> wrong = difference("the disk", content, DiskModel.read(disk.client(), 0, content.length));
+            byte[] found = DiskModel.read(disk.client(), 0, content.length);
+Optional<String> wrong = difference("the disk", content, found);
             if (wrong.isPresent()) {
-                breach(Clause.RIGHT_DATA, wrong.get());
+                breach(isRolledBack(found) ? Clause.NO_ROLLBACK : Clause.RIGHT_DATA, wrong.get());
                 restoreBackup();
             }
         });
         }
 
-private void checkSnapshots() {
+private boolean isRolledBack(byte[] found) {
+        byte[] earlier = Arrays.copyOf(checkpoint, found.length);
+        return waives(Clause.NO_ROLLBACK) && IntStream.range(0, found.length).allMatch(at -> found[at] == content[at] || found[at] == earlier[at]);
+    }
+
+    private void checkSnapshots() {
 for (Nonce id : snapshots.keySet()) {
             if (checkSnapshot(id) == 0) {
                 breach(Clause.REVERTIBLE, "no member can read the snapshot");

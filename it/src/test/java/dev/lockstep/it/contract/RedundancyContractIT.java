@@ -1,0 +1,78 @@
+package dev.lockstep.it.contract;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.block.Host;
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+
+/// With one damaged copy, no client gets wrong data or an error, the good copy survives, and the status is true.
+/// `docs/testing.md` shows how to select cells.
+class RedundancyContractIT {
+    @Test
+    @NeedsPeers
+    @Timeout(value = 1, unit = TimeUnit.HOURS)
+    void one_damaged_copy_harms_no_client(@TempDir Path build, @TempDir(factory = MemoryTempDir.class) Path drives) throws Exception {
+        Path library = build.resolve("faulty-drive.so");
+        Host.run("gcc", "-O1", "-shared", "-fPIC", "-o", library.toString(), "rigs/faulty-drive.c");
+        Path logs = Files.createTempDirectory(Path.of("target").toAbsolutePath(), "contract-");
+        ProcessBuilder builder = new ProcessBuilder(command(drives))
+                .redirectOutput(logs.resolve("cells").toFile())
+                .redirectError(logs.resolve("log").toFile());
+        builder.environment().put("LD_PRELOAD", library.toString());
+        Process runner = builder.start();
+        try {
+            int status = runner.waitFor();
+            String failures = Files.readAllLines(logs.resolve("cells")).stream()
+                    .filter(line -> !line.startsWith("passed "))
+                    .collect(Collectors.joining("\n"));
+            assertEquals(0, status, "seed %d, logs in %s%n%s".formatted(Seeds.get(), logs, failures));
+        } finally {
+            runner.destroyForcibly();
+        }
+    }
+
+    private static List<String> command(Path drives) {
+        List<String> command = new ArrayList<>(List.of(
+                System.getProperty("java.home") + "/bin/java",
+                "-ea",
+                "-da:jdk...",
+                "--enable-native-access=ALL-UNNAMED",
+                "--sun-misc-unsafe-memory-access=allow",
+                "-XX:TieredStopAtLevel=1",
+                "-XX:ReservedCodeCacheSize=240m",
+                "-XX:+UseSerialGC",
+                "-Xmn256m",
+                // The process stands for many hosts, whose requests must not starve each other.
+                "-Djdk.virtualThreadScheduler.parallelism=8",
+                "-Dsun.net.httpserver.nodelay=true"));
+        System.getProperties().stringPropertyNames().stream()
+                .filter(name -> name.startsWith("lockstep."))
+                .forEach(name -> command.add("-D" + name + "=" + System.getProperty(name)));
+        command.addAll(List.of("-cp", System.getProperty("java.class.path"), ContractRunner.class.getName(), drives.toString()));
+        return command;
+    }
+
+    @Test
+    @Slow
+    void the_guarantees_list_exactly_the_cells_that_cannot_hold() throws IOException {
+        List<String> titles = Files.readAllLines(Path.of("../docs/guarantees.md")).stream()
+                .filter(line -> line.startsWith("| **"))
+                .map(line -> line.split("\\*\\*", -1)[1])
+                .toList();
+        assertEquals(Stream.of(Limit.values()).map(it -> it.title).toList(), titles);
+    }
+}
