@@ -144,9 +144,8 @@ public interface Side extends AutoCloseable {
         throw SideQueries.unsupported("colo-verify");
     }
 
-    /// Repairs like [#verify], and takes one member's data where neither the checksums nor a majority decide. The
-    /// copies
-    /// of a pair are named `primary` and `secondary`.
+    /// Repairs like [#verify], and takes one member's data where neither the checksums nor a majority decide.
+    /// The copies of a pair are named `primary` and `secondary`.
     default Verified repair(long offset, String preferred) throws IOException {
         throw SideQueries.unsupported("colo-verify");
     }

@@ -118,8 +118,7 @@ final class DivergedWrites {
     }
 
     /// Reads into a buffer from index 0. A bad sector must not prevent the resync that repairs it, so its block is
-    /// saved as
-    /// zeroes. The read fails if no block is readable.
+    /// saved as zeroes. The read fails if no block is readable.
     private static void read(PairNodes.Part part, long offset, ByteBuffer piece) throws BlockException {
         try {
             part.edge().read(offset, piece.duplicate());

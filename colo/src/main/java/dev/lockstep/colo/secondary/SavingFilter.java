@@ -23,8 +23,7 @@ final class SavingFilter extends DrainingFilter {
     }
 
     /// Returns a device for repairs, whose writes save no before-images. A block that has none has not changed since
-    /// the
-    /// checkpoint, so its repair also corrects the checkpoint.
+    /// the checkpoint, so its repair also corrects the checkpoint.
     ///
     /// @param above a device that passes writes to the filter on the caller's thread
     static BlockDevice bypassing(BlockDevice above) {

@@ -1,11 +1,11 @@
 package dev.lockstep.colo.node;
 
-import static org.junit.jupiter.api.Assertions.assertTrue;
 import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
 import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Slow;
@@ -22,7 +22,6 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;

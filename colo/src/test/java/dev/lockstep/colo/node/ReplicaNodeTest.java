@@ -36,6 +36,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.StandardOpenOption;
 import java.nio.file.attribute.FileTime;
 import java.time.Duration;
 import java.util.HashMap;
@@ -323,6 +324,29 @@ class ReplicaNodeTest {
         start("a", options);
         awaitPair("a", "b");
         assertEquals(7, Files.readAllBytes(disk("a"))[0]);
+        assertEqualDisks();
+    }
+
+    @Slow
+    @Test
+    void after_a_crash_of_both_the_primary_serves_no_damage_from_its_marked_regions() throws Exception {
+        startPair(it -> it);
+        assertEquals(List.of(), node("a").verify(0, false).differing());
+        try (RemoteDevice client = open("a")) {
+            client.write(SIZE / 2, ByteBuffer.allocate(512), WriteFlag.DURABLE);
+        }
+        crash("a");
+        crash("b");
+        FileTime modified = Files.getLastModifiedTime(disk("a"));
+        Files.setLastModifiedTime(Files.write(disk("a"), new byte[] {9}, StandardOpenOption.WRITE), modified);
+
+        start("b", it -> it);
+        start("a", it -> it);
+
+        try (RemoteDevice client = open("a")) {
+            assertEquals(0, read(client));
+        }
+        awaitPair("a", "b");
         assertEqualDisks();
     }
 

@@ -55,6 +55,14 @@ final class CrashRecovery {
                 && !hasGivenUpJoining(t, peer);
     }
 
+    /// Whether this node joins its peer before it serves. A peer that has crashed too has no newer writes to keep,
+    /// but its copy is the only evidence against damage in the marked regions.
+    static boolean joinsBeforeServing(PairTransition t, Message.Known peer) {
+        return copiesBack(t, peer)
+                ? !hasGivenUpJoining(t, peer)
+                : mayLackWritesOf(t, peer) && t.node.lastSynced.isPresent() && peer.sameDisk() && !t.node.resumeFailed;
+    }
+
     /// Whether this node copies blocks back from its peer in the next join.
     static boolean copiesBack(PairTransition t, Message.Known peer) {
         return mayLackWritesOf(t, peer)
@@ -73,7 +81,7 @@ final class CrashRecovery {
 
     /// Whether joins have failed for so long that this node serves without the peer's writes. The peer rejects them
     /// until it has noticed the crash.
-    static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
+    private static boolean hasGivenUpJoining(PairTransition t, Message.Known peer) {
         return t.node.resumeFailed
                 && t.silentNanos() > peer.details().orElseThrow().heartbeatTimeoutNanos() + Timing.REJOIN_NANOS;
     }

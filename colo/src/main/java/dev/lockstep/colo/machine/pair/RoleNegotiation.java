@@ -128,7 +128,7 @@ final class RoleNegotiation {
                 && theirs.epoch() <= t.record().epoch()
                 && !t.node.resumeFailed) {
             Joining.begin(t, PairOperation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.UNSPECIFIED);
-        } else if (CrashRecovery.copiesBack(t, known) && !CrashRecovery.hasGivenUpJoining(t, known)) {
+        } else if (CrashRecovery.joinsBeforeServing(t, known)) {
             Joining.begin(t, PairOperation.Joining.Purpose.RESUME, Requester.SELF, SyncMode.FULL);
         } else if (theirs.standing() == Standing.INCONSISTENT && !mayCompleteResync(t.record(), theirs)) {
             Promotion.resumeRole(t);
