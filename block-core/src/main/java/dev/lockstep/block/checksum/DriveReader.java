@@ -7,7 +7,9 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.PageCache;
 import java.nio.ByteBuffer;
 import java.util.BitSet;
+import java.util.Map;
 import java.util.NavigableMap;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -21,6 +23,8 @@ import java.util.function.LongSupplier;
 final class DriveReader {
     private static final long SLOW_NANOS = TimeUnit.MILLISECONDS.toNanos(100);
 
+    private static final long STALL_NANOS = TimeUnit.SECONDS.toNanos(1);
+
     /// The pause as a multiple of the failed read's duration, so that a bad sector takes 1 % of the drive's time.
     private static final int PAUSE_FACTOR = 100;
 
@@ -32,6 +36,9 @@ final class DriveReader {
 
     /// The slow sectors by their block numbers.
     private final NavigableMap<Long, Sector> sectors = new ConcurrentSkipListMap<>();
+
+    /// When each thread's present read began.
+    private final Map<Thread, Long> running = new ConcurrentHashMap<>();
 
     private final AtomicBoolean hasFailedSlowly = new AtomicBoolean();
     private final BooleanSupplier hasDiskFailed;
@@ -99,6 +106,7 @@ final class DriveReader {
 
     private boolean tryRead(BlockDevice image, long offset, ByteBuffer data, boolean isDirect) throws BlockException {
         long began = nanoTime.getAsLong();
+        running.put(Thread.currentThread(), began);
         try {
             if (isDirect) {
                 PageCache.bypassing(() -> image.read(offset, data.duplicate()));
@@ -114,7 +122,20 @@ final class DriveReader {
                 hasFailedSlowly.set(true);
             }
             return false;
+        } finally {
+            running.remove(Thread.currentThread());
         }
+    }
+
+    /// Makes the next read of a block that was unreadable before a restart a single one with direct I/O.
+    void suspect(long block) {
+        sectors.put(block, new Sector(nanoTime.getAsLong(), false));
+    }
+
+    /// Whether a read has been running for more than a second.
+    boolean hasStalledRead() {
+        long now = nanoTime.getAsLong();
+        return running.values().stream().anyMatch(began -> now - began > STALL_NANOS);
     }
 
     /// Forgets the sectors of some blocks, which have been written.

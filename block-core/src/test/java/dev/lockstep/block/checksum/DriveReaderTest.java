@@ -70,6 +70,15 @@ class DriveReaderTest {
     }
 
     @Test
+    void a_sector_that_was_bad_before_a_restart_stalls_one_read() throws BlockException {
+        reader.suspect(3);
+        duringFailure = () -> assertTrue(reader.hasStalledRead());
+        assertEquals("{3}", unreadable(8));
+        assertEquals(1, failures);
+        assertFalse(reader.hasStalledRead());
+    }
+
+    @Test
     void the_page_cache_still_supplies_a_sector_that_a_scrub_has_found() throws BlockException {
         isCached = true;
         PageCache.bypassing(() -> assertEquals("{3}", unreadable(8)));
