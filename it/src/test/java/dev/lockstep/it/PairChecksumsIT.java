@@ -6,14 +6,14 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
-
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/// Tests a pair's checksums beside other writers: a release without them, and programs that change a stopped node's disk.
+/// Tests a pair's checksums beside other writers: a release without them, and programs that change a stopped node's
+/// disk.
 @NeedsPeers
 class PairChecksumsIT {
     private static final int SIZE = 16 << 20;
@@ -27,7 +27,8 @@ class PairChecksumsIT {
         try (Pair pair = new Pair(directory, SIZE);
                 Lockstep _ = Lockstep.start(released, pair.secondaryCommand(Pair.HEARTBEAT_TIMEOUT))) {
             for (int pattern = 1; pattern <= 2; pattern++) {
-                try (Lockstep old = Lockstep.start(released, pair.primaryCommand("--sync", "full", Pair.HEARTBEAT_TIMEOUT))) {
+                try (Lockstep old =
+                        Lockstep.start(released, pair.primaryCommand("--sync", "full", Pair.HEARTBEAT_TIMEOUT))) {
                     Pair.awaitState(pair.primaryMonitor(), "running");
                     io("raw", old.uri(), "write -P %d 0 8k".formatted(pattern));
                     stop(old);
@@ -38,7 +39,8 @@ class PairChecksumsIT {
 
                 io("raw", primary.uri(), "read -P %d 0 8k".formatted(pattern));
 
-                assertEquals(1, pair.primaryStatus().at("/integrity/repairedBlocks").asInt());
+                assertEquals(
+                        1, pair.primaryStatus().at("/integrity/repairedBlocks").asInt());
                 stop(primary);
             }
         }
@@ -67,7 +69,10 @@ class PairChecksumsIT {
     @NeedsRoot
     void a_block_device_that_was_changed_while_its_node_was_stopped_stays_readable() {
         try (Pair pair = new Pair(directory, SIZE)) {
-            String device = Peer.run("losetup", "--find", "--show", pair.primaryDisk.toString()).expectSuccess().output().strip();
+            String device = Peer.run("losetup", "--find", "--show", pair.primaryDisk.toString())
+                    .expectSuccess()
+                    .output()
+                    .strip();
             try {
                 String state = "--state=" + directory.resolve("state");
                 pair.startSecondary();

@@ -279,8 +279,8 @@ class PairSituationsIT {
         assertEquals(1, found.exit());
         assertEquals("vdb 0 1048576\n", found.output());
         assertTrue(found.errors().contains("vdb 0 4096 secondary\n"), found::errors);
-primary.colo("verify --repair").expectSuccess();
-primary.colo("verify").expectSuccess();
+        primary.colo("verify --repair").expectSuccess();
+        primary.colo("verify").expectSuccess();
     }
 
     private void restartBoth(String options) {

@@ -52,8 +52,8 @@ class RestoredNodeIT {
     private static final Pattern STAMP = Pattern.compile("(?m)^stamp (\\d+)$");
 
     /// A node's files. A pair has no checksums, and the list of bad blocks exists only while there are some.
-    private static final List<String> SUFFIXES =
-            List.of(".raw", ".state", ".state.0", ".state.1", ".state.regions", ".state.crc", ".state.bad", ".state.dirty");
+    private static final List<String> SUFFIXES = List.of(
+            ".raw", ".state", ".state.0", ".state.1", ".state.regions", ".state.crc", ".state.bad", ".state.dirty");
 
     /// @param content null if the file did not exist
     private record Copy(Path file, @Nullable ByteBuffer content, FileTime modified) {}

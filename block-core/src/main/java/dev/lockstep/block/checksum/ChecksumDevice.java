@@ -293,7 +293,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
     /// Returns whether a request waits for another replica, or the drive has failed a read slowly since the last call.
     /// A request that takes long then does not show that the drive hangs. It does not block.
     ///
-    /// @param awaitsReads whether a stalled read counts too. The kernel tries a bad sector several times in one call
+    /// @param awaitsReads whether a stalled read counts too. The kernel retries a bad sector within one call
     public boolean pollRepairActivity(boolean awaitsReads) {
         return blocks.drive.pollSlowFailure() || repair.isFetching() || (awaitsReads && blocks.drive.hasStalledRead());
     }

@@ -65,7 +65,11 @@ class BlockVerdictTest {
     void the_strongest_evidence_decides(
             String rule, String copies, Voters voters, int preferred, int right, String wrong) {
         BlockVerdict verdict = BlockVerdict.of(
-                Stream.of(copies.split("(?=[-a-zA-Z])", -1)).map(BlockVerdictTest::parse).toList(), voters, preferred);
+                Stream.of(copies.split("(?=[-a-zA-Z])", -1))
+                        .map(BlockVerdictTest::parse)
+                        .toList(),
+                voters,
+                preferred);
         assertEquals(right, verdict.right(), rule);
         assertEquals(wrong, verdict.wrong().toString(), rule);
     }
@@ -119,21 +123,28 @@ class BlockVerdictTest {
     }
 
     private static void checkInvariants(List<BlockCopy> copies) {
-        List<BlockCopy> current = copies.stream().filter(it -> isEligible(it) && it.isCurrent()).toList();
+        List<BlockCopy> current =
+                copies.stream().filter(it -> isEligible(it) && it.isCurrent()).toList();
         for (Voters voters : Voters.values()) {
             long winner = winner(copies, voters, NONE);
             require(winner == winner(copies.reversed(), voters, NONE), "the order decides nothing", copies);
-            require(current.isEmpty() || winner == winner(current, voters, NONE),
-                    "bad and outdated copies do not affect the choice between current ones", copies);
+            require(
+                    current.isEmpty() || winner == winner(current, voters, NONE),
+                    "bad and outdated copies do not affect the choice between current ones",
+                    copies);
             for (int preferred = NONE; preferred < copies.size(); preferred++) {
                 BlockVerdict verdict = BlockVerdict.of(copies, voters, preferred);
-                require(verdict.isLost() == copies.stream().noneMatch(BlockVerdictTest::isEligible),
-                        "a block is lost exactly if no copy is eligible", copies);
+                require(
+                        verdict.isLost() == copies.stream().noneMatch(BlockVerdictTest::isEligible),
+                        "a block is lost exactly if no copy is eligible",
+                        copies);
                 if (verdict.isDecided()) {
                     checkDecision(copies, verdict, winner);
                 } else {
-                    require(winner < 0 && (preferred == NONE || !current.contains(copies.get(preferred))),
-                            "a preference for a current copy ends in a decision", copies);
+                    require(
+                            winner < 0 && (preferred == NONE || !current.contains(copies.get(preferred))),
+                            "a preference for a current copy ends in a decision",
+                            copies);
                 }
             }
         }
@@ -145,8 +156,10 @@ class BlockVerdictTest {
         require(byEvidence < 0 || byEvidence == right.content(), "a preference overrules no evidence", copies);
         for (int index = 0; index < copies.size(); index++) {
             BlockCopy copy = copies.get(index);
-            require(verdict.wrong().contains(index) == (copy.check() == Check.BAD || copy.content() != right.content()),
-                    "exactly the bad and the differing copies are rewritten", copies);
+            require(
+                    verdict.wrong().contains(index) == (copy.check() == Check.BAD || copy.content() != right.content()),
+                    "exactly the bad and the differing copies are rewritten",
+                    copies);
         }
     }
 

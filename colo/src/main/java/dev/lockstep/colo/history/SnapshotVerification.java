@@ -111,7 +111,9 @@ public final class SnapshotVerification implements AutoCloseable {
             throws IOException, InterruptedException {
         List<String> voters = List.copyOf(votes.keySet());
         BlockVerdict verdict = BlockVerdict.of(
-                votes.values().stream().map(it -> BlockCopy.of(it, Check.CHECKED)).toList(),
+                votes.values().stream()
+                        .map(it -> BlockCopy.of(it, Check.CHECKED))
+                        .toList(),
                 Voters.ALL,
                 preferred.filter(voters::contains).map(voters::indexOf).orElse(BlockVerdict.NONE));
         if (!verdict.isDecided()) {

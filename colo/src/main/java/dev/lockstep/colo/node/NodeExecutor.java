@@ -343,7 +343,10 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             watch.restartTimeouts();
         }
         // Without a successor, giving up on a slow read helps no client.
-        if (checksums.device().filter(it -> it.pollRepairActivity(!actor.node().hasSuccessor())).isPresent()) {
+        if (checksums
+                .device()
+                .filter(it -> it.pollRepairActivity(!actor.node().hasSuccessor()))
+                .isPresent()) {
             watch.extendTimeouts();
         }
         watch.checkTimeouts();

@@ -50,7 +50,9 @@ final class AckPolicy {
         /// Whether writes wait for a peer to return, or for the decision to continue without it.
         boolean lacksPeer() {
             return needed.holds()
-                    || peers.stream().filter(it -> needed.sessions().contains(it.session) && it.gate.failure() == null).count()
+                    || peers.stream()
+                                    .filter(it -> needed.sessions().contains(it.session) && it.gate.failure() == null)
+                                    .count()
                             < needed.sessions().size();
         }
 
@@ -123,7 +125,8 @@ final class AckPolicy {
     /// @return whether the peers have changed, so that the read should be repeated
     boolean awaitPeers(Policy tried, long begin) throws BlockException {
         try {
-            return !awaitUntil(now -> !now.equals(tried) || !now.lacksPeer(), begin).equals(tried);
+            return !awaitUntil(now -> !now.equals(tried) || !now.lacksPeer(), begin)
+                    .equals(tried);
         } catch (BlockException e) {
             if (e.kind() != BlockException.Kind.TIMEOUT) {
                 throw e;

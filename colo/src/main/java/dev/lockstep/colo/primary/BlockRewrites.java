@@ -10,8 +10,8 @@ import java.util.List;
 final class BlockRewrites {
     /// Adjacent blocks that one write corrects.
     ///
-    /// @param restores whether the disk held this data before the damage. Otherwise it may be a write that the disk has
-    ///     missed, which needs a before-image
+    /// @param restores whether the disk held this data before the damage. Otherwise it may be a write that the
+    ///     disk has missed, which needs a before-image
     /// @param holders the peers that have the data
     record Run(long offset, ByteBuffer data, boolean restores, List<AttachedPeer> holders) {}
 
@@ -33,7 +33,9 @@ final class BlockRewrites {
     /// Replaces a block that follows all earlier ones.
     void add(int block, ByteBuffer content, boolean restores, List<AttachedPeer> holders) {
         RangeCopies.block(data, block).put(content);
-        if (block == end && runs.getLast().restores == restores && runs.getLast().holders.equals(holders)) {
+        if (block == end
+                && runs.getLast().restores == restores
+                && runs.getLast().holders.equals(holders)) {
             runs.removeLast();
         } else {
             first = block;

@@ -1,7 +1,6 @@
 package dev.lockstep.colo.primary;
 
 import dev.lockstep.block.BlockException;
-import dev.lockstep.colo.machine.ReplicaState;
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;

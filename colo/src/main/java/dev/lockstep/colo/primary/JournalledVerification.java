@@ -42,8 +42,8 @@ final class JournalledVerification {
             VerifyStep step = images.run(snapshots.survey(request.offset()), repairs);
             Side.Verified verified = step.verified();
             // Only a vote decides between intact copies of a snapshot.
-            boolean mayVote = request.voters() != Voters.NONE
-                    || request.preferred().isPresent();
+            boolean mayVote =
+                    request.voters() != Voters.NONE || request.preferred().isPresent();
             SnapshotVerification.Result result =
                     snapshots.compare(verified.endBytes(), request.repair() && mayVote, request.preferred());
             return new VerifyStep(

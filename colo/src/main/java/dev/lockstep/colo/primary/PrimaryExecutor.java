@@ -204,7 +204,12 @@ public final class PrimaryExecutor implements AutoCloseable {
     }
 
     private boolean lacksMember(Membership record) {
-        return pair.peers().stream().filter(it -> (it.repairSource || it.wasOutdated) && record.inSync().contains(it.member)).count() + 1 < record.inSync().size();
+        return pair.peers().stream()
+                                .filter(it -> (it.repairSource || it.wasOutdated)
+                                        && record.inSync().contains(it.member))
+                                .count()
+                        + 1
+                < record.inSync().size();
     }
 
     /// Carries out an action, and returns false if it is not a primary's.

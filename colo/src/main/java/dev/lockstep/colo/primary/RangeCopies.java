@@ -69,7 +69,9 @@ final class RangeCopies {
     /// Returns the copy to prefer for a block that the primary lacks. Peers that are being reconciled may differ in a
     /// write that was never acknowledged, so any will do. Between peers in sync there is no preference.
     int anyDuringResync(int block) {
-        List<PeerCopy> current = copies.stream().filter(it -> it.isCurrent && it.isReadable(block)).toList();
+        List<PeerCopy> current = copies.stream()
+                .filter(it -> it.isCurrent && it.isReadable(block))
+                .toList();
         List<PeerCopy> inSync = current.stream().filter(it -> it.isInSync).toList();
         return current.isEmpty() || inSync.size() > 1
                 ? BlockVerdict.NONE

@@ -6,7 +6,6 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
-import dev.lockstep.block.checksum.BlockEvidence;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.graph.Gate;
 import java.nio.ByteBuffer;

@@ -1,7 +1,7 @@
 package dev.lockstep.colo.primary;
 
-import static dev.lockstep.colo.primary.BlockChecksums.BLOCK_BYTES;
 import static dev.lockstep.block.checksum.BlockVerdict.NONE;
+import static dev.lockstep.colo.primary.BlockChecksums.BLOCK_BYTES;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;

@@ -288,8 +288,8 @@ final class ReplicaCommands implements MemberNode {
                     .toList();
             Optional<String> right = copies.keySet().stream()
                     .filter(it -> 2 * dissent.apply(it).size() < copies.size())
-                    .filter(it -> request.voters() != Voters.NONE
-                            || dissent.apply(it).isEmpty())
+                    .filter(it ->
+                            request.voters() != Voters.NONE || dissent.apply(it).isEmpty())
                     .findFirst()
                     .or(() -> preferred);
             List<String> wrong = right.map(dissent).orElse(List.of());
