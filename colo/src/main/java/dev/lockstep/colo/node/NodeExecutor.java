@@ -4,7 +4,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.colo.Actor;
@@ -344,7 +343,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (options.imageLayer.isWaiting()) {
             watch.restartTimeouts();
         }
-        if (checksums.device().filter(ChecksumDevice::pollRepairActivity).isPresent()) {
+        // Without a successor, giving up on a slow read helps no client.
+        if (checksums
+                .device()
+                .filter(it -> it.pollRepairActivity(!actor.node().hasSuccessor()))
+                .isPresent()) {
             watch.extendTimeouts();
         }
         watch.checkTimeouts();

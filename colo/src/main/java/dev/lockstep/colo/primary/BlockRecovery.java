@@ -135,8 +135,7 @@ final class BlockRecovery {
     }
 
     /// Replaces the differing blocks in which the primary is wrong, in the buffer and on all disks. The caller's lock
-    /// is
-    /// exclusive.
+    /// is exclusive.
     ///
     /// @return the blocks, counted from the offset, in which nothing decides between the primary and a peer in sync
     BitSet correctPrimary(long offset, ByteBuffer data, List<Side.Range> differing) throws BlockException {
