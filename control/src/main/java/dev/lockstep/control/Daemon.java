@@ -114,7 +114,7 @@ public final class Daemon implements Closeable {
         SnapshotCommands snapshots = new SnapshotCommands(names, nodes);
         CopyCommands copies = new CopyCommands(names, nodes, jobs);
         DeviceCommands guests = new DeviceCommands(names, nodes, monitor::event);
-        replication = new ReplicationCommands(names);
+        replication = new ReplicationCommands(names, monitor::event);
         BitmapActions bitmaps = new BitmapActions(names);
         List.of(
                         nodes.commands(),
@@ -161,7 +161,8 @@ public final class Daemon implements Closeable {
                         ExportCommands.DELETED,
                         QuorumEvents.REPORT_BAD,
                         QuorumEvents.FAILURE,
-                        StatisticsCommands.THRESHOLD)
+                        StatisticsCommands.THRESHOLD,
+                        ReplicationCommands.STATE_CHANGED)
                 .forEach(monitor::announce);
         JobCommands.EVENTS.forEach(monitor::announce);
     }
@@ -186,10 +187,11 @@ public final class Daemon implements Closeable {
         return graph;
     }
 
-    /// Sends a node's events to the monitor. [#describe] does that too.
+    /// Sends a node's events to the monitor, and recovers its stored state. [#describe] does that too.
     ///
     /// @hidden
     public void watch(Node node) {
+        replication.recover(node);
         corruptions.watch(node);
         quorums.watch(graph, node);
     }

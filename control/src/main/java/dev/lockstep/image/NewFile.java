@@ -9,6 +9,7 @@ import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
@@ -73,7 +74,11 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         boolean done = false;
         try {
             try (OpenImage opened = open()) {
-                image.write(new OpenFiles(opened.connect(false), name, isResizable(), inherited));
+                Gate file = opened.connect(false);
+                if (file.size() > 0 && path() != null) {
+                    UncommittedWrites.requireNone(file);
+                }
+                image.write(new OpenFiles(file, name, isResizable(), inherited));
             }
             done = true;
             return undoing;

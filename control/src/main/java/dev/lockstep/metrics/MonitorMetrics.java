@@ -76,6 +76,9 @@ record MonitorMetrics(ServerState server) {
                         member);
             }
         }
+        for (JsonNode node : server.list("query-replication")) {
+            families.gauges("lockstep_replication", labels("node", node, "node-name"), node);
+        }
         for (JsonNode vm : server.list("vm-status")) {
             families.gauges("lockstep_vm", labels("pair", vm, "name"), vm);
         }

@@ -46,7 +46,8 @@ final class Edges {
     Node entry(Node node, Access access) {
         for (EdgeInfo use : of(node)) {
             if (use.parent() != null
-                    && use.isOfInsertedFilter()
+                    && (use.isOfInsertedFilter()
+                            || (use.parent().bare() instanceof WriteGuard && !access.equals(Access.committing())))
                     && !access.readOnly()
                     && access.sharing() == Sharing.ANYBODY
                     && access.changes() == Access.Changes.ANY) {

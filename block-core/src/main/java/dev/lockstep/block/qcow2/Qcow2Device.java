@@ -27,6 +27,7 @@ import dev.lockstep.block.qcow2.layout.BitmapEntry;
 import dev.lockstep.block.qcow2.layout.Geometry;
 import dev.lockstep.block.qcow2.layout.Header;
 import dev.lockstep.block.qcow2.layout.SnapshotEntry;
+import dev.lockstep.block.qcow2.layout.UnknownExtension;
 import dev.lockstep.block.qcow2.snapshot.Snapshots;
 import dev.lockstep.block.qcow2.table.Epochs.Epoch;
 import dev.lockstep.block.qcow2.table.Mapping;
@@ -414,6 +415,14 @@ public final class Qcow2Device implements BlockDevice, Resizable, CompressedTarg
         }
         tables.commit();
         tables.header().update(header -> header.withBacking(name, format));
+        tables.file().sync();
+    }
+
+    /// Durably stores a header extension that is not part of the format. Requests may be in flight.
+    ///
+    /// @hidden
+    public void storeExtension(UnknownExtension extension) throws BlockException {
+        tables.header().update(header -> header.withExtension(extension));
         tables.file().sync();
     }
 

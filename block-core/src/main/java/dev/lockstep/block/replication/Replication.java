@@ -1,36 +1,39 @@
 package dev.lockstep.block.replication;
 
+import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.job.JobTerms;
-import dev.lockstep.block.job.LiveJob;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
-import dev.lockstep.block.replication.ReplicationDevice.Stage;
+import dev.lockstep.block.replication.SecondaryDisk.Route;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.EnumSet;
 import java.util.List;
-import java.util.Set;
-import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.Objects;
+import java.util.concurrent.Semaphore;
+import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Controls all `replication` nodes of a graph. They start, checkpoint and stop in one graph
 /// transaction, so a checkpoint is consistent across them.
 public final class Replication implements AutoCloseable {
     /// How long a step waits for requests in flight before it fails without a change.
-    private static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(10);
+    static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(10);
 
-    private static final String NOT_STARTED = "replication has not been started";
+    private static final Logger LOG = LoggerFactory.getLogger(Replication.class);
 
     private final Graph graph;
     private final Function<String, @Nullable Node> names;
-    private final AtomicBoolean busy = new AtomicBoolean();
-    private final List<LiveJob> commits = new CopyOnWriteArrayList<>();
+    private final Consumer<ReplicationStatus> listener;
+
+    /// Lets one command run at a time.
+    private final Semaphore idle = new Semaphore(1);
 
     /// A replicated disk.
     private record Disk(Node node, ReplicationDevice device) {
@@ -38,31 +41,95 @@ public final class Replication implements AutoCloseable {
             return device.mode() == Mode.SECONDARY;
         }
 
+        Stage stage() {
+            return device.stage();
+        }
+
+        Secondary secondary() {
+            return (Secondary) Objects.requireNonNull(device.role());
+        }
+
         BlockException invalid(String reason) {
             return new BlockException(Kind.INVALID, "node '%s': %s".formatted(node.name(), reason));
         }
+
+        /// Returns the error for an operation that the node's state forbids.
+        BlockException cannot(String operation) {
+            return invalid("cannot %s: %s".formatted(operation, device.state().error()));
+        }
     }
 
-    private interface Action {
-        void run() throws BlockException;
-    }
-
-    /// Prepares a secondary's images for a step.
-    private interface Opening {
-        void open(SecondaryDisk images) throws BlockException;
-    }
-
-    /// Changes a secondary's images while they are drained.
-    private interface Step {
-        void apply(SecondaryDisk images, Change change) throws BlockException;
+    /// A part of a command.
+    private interface Step<T> {
+        void apply(T subject) throws BlockException;
     }
 
     /// Creates the controller of a graph's present and future `replication` nodes.
     ///
     /// @param names resolves a `top-id`
     public Replication(Graph graph, Function<String, @Nullable Node> names) {
+        this(graph, names, _ -> {});
+    }
+
+    /// Creates a controller whose listener receives each change of a node's state, and must not block.
+    ///
+    /// @hidden
+    public Replication(Graph graph, Function<String, @Nullable Node> names, Consumer<ReplicationStatus> listener) {
         this.graph = graph;
         this.names = names;
+        this.listener = listener;
+    }
+
+    /// Puts a node that was just opened into its stored stage, if it is a `replication` node. A secondary that has
+    /// failed over then serves its guest and continues its commit. Each command also does this first.
+    public void recover(Node node) {
+        if (node.bare() instanceof ReplicationDevice device) {
+            idle.acquireUninterruptibly();
+            try {
+                tryRecover(new Disk(node, device));
+            } finally {
+                idle.release();
+            }
+        }
+    }
+
+    private void tryRecover(Disk disk) {
+        Node node = disk.node();
+        ReplicationDevice device = disk.device();
+        if (device.role() == null) {
+            device.attach(
+                    disk.isSecondary()
+                            ? new Secondary(graph, node, device, this::failSecondaries)
+                            : new Primary(graph, node, device),
+                    state -> report(ReplicationStatus.of(graph, node, device, state)));
+        }
+        if (disk.isSecondary() && disk.stage() == Stage.NEW) {
+            try {
+                disk.secondary().recover();
+            } catch (BlockException e) {
+                device.move(Stage.NEW, Stage.NEW, "cannot recover the stored stage: " + e.getMessage());
+            }
+        }
+    }
+
+    private void report(ReplicationStatus status) {
+        if (status.error() != null) {
+            LOG.warn("node '{}': {}", status.node(), status.error());
+        } else if (status.stage() == Stage.RUNNING || status.isRedundant()) {
+            LOG.info("node '{}' is {}", status.node(), status.stage().label());
+        } else {
+            LOG.warn(
+                    "node '{}': {} is {}, and the disk has no replica",
+                    status.node(),
+                    status.stage().isPromoted() ? "the failover" : "replication",
+                    status.stage().label());
+        }
+        listener.accept(status);
+    }
+
+    /// A checkpoint covers all disks, so all of them keep the last one.
+    private void failSecondaries(String cause) {
+        secondaries(Stage::isStarted).forEach(disk -> disk.secondary().fail(cause));
     }
 
     /// Starts all nodes that have not been promoted. The current disk contents become the first
@@ -71,18 +138,33 @@ public final class Replication implements AutoCloseable {
     /// @param mode the mode that all of them must have
     /// @throws BlockException if one cannot start; then none has started
     public void start(Mode mode) throws BlockException {
+        start(mode, false);
+    }
+
+    /// Starts replication as [#start(Mode)] does.
+    ///
+    /// @param force whether to empty active and hidden disks that may have the only copy of some data
+    public void start(Mode mode, boolean force) throws BlockException {
         runExclusively(() -> {
-            List<Disk> disks = disks(EnumSet.range(Stage.NEW, Stage.STOPPED));
-            List<SecondaryDisk> images = new ArrayList<>();
+            List<Disk> disks = disks(stage -> !stage.isPromoted());
+            List<Disk> promoted = disks(Stage::isPromoted);
+            if (mode == Mode.SECONDARY && disks.isEmpty() && !promoted.isEmpty()) {
+                throw promoted.getFirst()
+                        .invalid("cannot start replication: the node has failed over, and serves the surviving guest."
+                                + " To make it a secondary again, wait for the commit, and then open it with new"
+                                + " active and hidden disks");
+            }
             for (Disk disk : disks) {
                 checkStart(disk, mode);
-                if (disk.isSecondary()) {
-                    images.add(images(disk));
-                    images.getLast().check();
+            }
+            for (Disk disk : disks) {
+                if (disk.device().role() instanceof Primary primary) {
+                    primary.start();
                 }
             }
-            change(images, SecondaryDisk::openFilters, SecondaryDisk::start);
-            disks.forEach(disk -> disk.device().enter(Stage.RUNNING));
+            if (mode == Mode.SECONDARY) {
+                reset(disks, Stage.RUNNING, force);
+            }
         });
     }
 
@@ -91,29 +173,101 @@ public final class Replication implements AutoCloseable {
             throw disk.invalid("the node is a %s, and must be started in that mode"
                     .formatted(disk.isSecondary() ? "secondary" : "primary"));
         }
-        if (disk.device().stage() == Stage.RUNNING) {
+        if (disk.stage() == Stage.RUNNING) {
             throw disk.invalid("replication is already running");
         }
-        Node top = names.apply(disk.device().topId());
-        if (disk.isSecondary() && (top == null || !reaches(top, disk.node()))) {
-            throw disk.invalid("its top-id is '%s', which is not a node above it"
-                    .formatted(disk.device().topId()));
+        if (disk.isSecondary()) {
+            Node top = names.apply(disk.device().topId());
+            if (top == null || !graph.isAbove(top, disk.node())) {
+                throw disk.invalid("its top-id is '%s', which is not a node above it"
+                        .formatted(disk.device().topId()));
+            }
+            disk.secondary().images().check();
+            if (disk.stage() == Stage.NEW && !disk.secondary().isUnused()) {
+                throw disk.cannot("start replication");
+            }
+        } else if (disk.stage() == Stage.FAILED) {
+            throw disk.cannot("start replication");
+        } else if (disk.device().file().failure() != null) {
+            throw disk.invalid("cannot start replication: the replica has timed out. Delete the node and add it again");
         }
     }
 
-    private boolean reaches(Node from, Node to) {
-        return from.equals(to)
-                || from.children().values().stream()
-                        .map(graph::target)
-                        .anyMatch(next -> next != null && reaches(next, to));
+    /// Starts or stops secondaries, which empties their active and hidden disks.
+    private void reset(List<Disk> disks, Stage next, boolean force) throws BlockException {
+        boolean starts = next == Stage.RUNNING;
+        change(disks, change -> {
+            for (Disk disk : force ? List.<Disk>of() : disks) {
+                checkEmptying(disk, starts ? "start replication" : "stop replication");
+            }
+            flushTargets(disks);
+            each(disks, secondary -> secondary.route(change, starts ? Route.PRESERVING : Route.DIRECT));
+            discardCheckpoint(disks, () -> {
+                each(disks, Secondary::beginSession);
+                each(disks, secondary -> secondary.images().empty());
+                if (!starts) {
+                    each(disks, secondary -> secondary.store(Stage.STOPPED));
+                }
+            });
+            disks.forEach(disk -> disk.device().enter(next, null));
+        });
+    }
+
+    private static void checkEmptying(Disk disk, String operation) throws BlockException {
+        if (disk.stage() == Stage.FAILED || disk.stage() == Stage.UNKNOWN) {
+            throw disk.cannot(operation);
+        }
+        if (disk.stage() == Stage.STOPPED
+                && StageRecord.hasWrites(disk.secondary().images().active())) {
+            throw disk.invalid(("cannot %s: the active disk has the only copy of the guest's writes since the stop."
+                            + " Fail over to keep them, or pass force=on to discard them")
+                    .formatted(operation));
+        }
     }
 
     /// Takes a checkpoint: the secondaries show their current disks and discard their guests' writes.
+    ///
+    /// @throws BlockException if a secondary has missed a write; all of them then keep the last checkpoint
     public void checkpoint() throws BlockException {
         runExclusively(() -> {
-            checkStarted();
-            change(running(), _ -> {}, (images, _) -> images.renew());
+            List<Disk> disks = secondaries(Stage::isStarted);
+            change(disks, _ -> {
+                for (Disk disk : disks(stage -> true)) {
+                    if (!disk.stage().isServed() || (disk.isSecondary() && disk.stage() == Stage.FAILED)) {
+                        throw disk.cannot("take a checkpoint");
+                    }
+                }
+                flushTargets(disks);
+                // A full or failed drive shows here, while the last checkpoint is still intact.
+                each(disks, secondary -> secondary.images().hidden().flush());
+                each(disks, secondary -> secondary.images().active().flush());
+                discardCheckpoint(
+                        disks, () -> each(disks, secondary -> secondary.images().empty()));
+            });
         });
+    }
+
+    /// Makes the next checkpoint durable before the last one is discarded.
+    private void flushTargets(List<Disk> disks) throws BlockException {
+        for (Disk disk : disks) {
+            try {
+                disk.secondary().images().disk().device().flush();
+            } catch (BlockException e) {
+                disk.secondary().reportFailure(e);
+                throw e;
+            }
+        }
+    }
+
+    /// Runs steps whose failure leaves the guest's view between two checkpoints.
+    private static void discardCheckpoint(List<Disk> disks, Call steps) throws BlockException {
+        try {
+            steps.run();
+        } catch (BlockException e) {
+            String cause = "an active or hidden disk could not be emptied: " + e.getMessage();
+            disks.forEach(disk -> disk.secondary().loseCheckpoint(cause));
+            throw e;
+        }
     }
 
     /// Stops replication.
@@ -121,142 +275,132 @@ public final class Replication implements AutoCloseable {
     /// @param failover if true, a secondary commits the checkpoint and its guest's writes to the disk
     ///     in the background, and rejects the primary's writes. Otherwise it keeps the disk as it is
     public void stop(boolean failover) throws BlockException {
+        stop(failover, false);
+    }
+
+    /// Stops replication as [#stop(boolean)] does.
+    ///
+    /// @param force with a failover, whether to commit active and hidden disks of unknown origin. Otherwise,
+    ///     whether to empty them although they may have the only copy of some data
+    public void stop(boolean failover, boolean force) throws BlockException {
         runExclusively(() -> {
+            List<Disk> unstarted = disks(Stage.NEW::equals);
             if (failover) {
-                failOver();
-                return;
+                failOver(force);
+            } else if (!unstarted.isEmpty()) {
+                throw unstarted.getFirst().cannot("stop replication");
+            } else {
+                reset(secondaries(stage -> !stage.isPromoted() && stage != Stage.STOPPED), Stage.STOPPED, force);
+                stopPrimaries();
             }
-            checkStarted();
-            List<SecondaryDisk> images = running();
-            change(images, _ -> {}, SecondaryDisk::stop);
-            end(images, Stage.STOPPED);
         });
     }
 
-    private void failOver() throws BlockException {
-        List<SecondaryDisk> images = running();
-        change(images, SecondaryDisk::openFence, SecondaryDisk::fence);
-        end(images, Stage.UNCOMMITTED);
-        for (Disk disk : disks(EnumSet.of(Stage.UNCOMMITTED))) {
-            SecondaryDisk promoted = images(disk);
-            LiveJob job = new LiveJob(
-                    "failover of " + disk.node(),
-                    "commit",
-                    JobTerms.ALONE,
-                    promoted.commit(DRAIN_TIMEOUT),
-                    new CommitListener(disk.node(), disk.device()));
-            disk.device().enter(Stage.PROMOTED);
-            commits.add(job);
-            job.start();
+    private void failOver(boolean force) throws BlockException {
+        List<Disk> unstarted = secondaries(Stage.NEW::equals);
+        if (!unstarted.isEmpty() && disks(stage -> stage != Stage.NEW).isEmpty()) {
+            throw unstarted.getFirst().cannot("fail over");
+        }
+        List<Disk> disks = secondaries(stage -> !stage.isPromoted() && stage != Stage.NEW);
+        List<Disk> retried = secondaries(Stage.COMMIT_FAILED::equals);
+        change(disks, change -> {
+            for (Disk disk : disks) {
+                if (disk.stage() == Stage.NO_CHECKPOINT || (disk.stage() == Stage.UNKNOWN && !force)) {
+                    throw disk.cannot("fail over");
+                }
+            }
+            each(disks, secondary -> secondary.route(change, Route.FENCED));
+            storeFailover(disks);
+            disks.forEach(disk -> disk.device().enter(Stage.COMMITTING, null));
+        });
+        each(disks, Secondary::commit);
+        each(retried, Secondary::commit);
+        // The retry of a commit must not stop the replication to a new secondary.
+        if (retried.isEmpty()) {
+            stopPrimaries();
         }
     }
 
-    private void end(List<SecondaryDisk> images, Stage ofSecondaries) throws BlockException {
-        for (Disk disk : disks(EnumSet.of(Stage.RUNNING))) {
-            disk.device().enter(disk.isSecondary() ? ofSecondaries : Stage.STOPPED);
-        }
-        for (SecondaryDisk each : images) {
-            each.closeFilters();
+    /// No disk is promoted until all of them would keep their checkpoints through a power cut.
+    private void storeFailover(List<Disk> disks) throws BlockException {
+        try {
+            each(disks, secondary -> secondary.images().hidden().flush());
+            if (disks.size() > 1) {
+                each(disks, secondary -> secondary.store(Stage.FAILED));
+            }
+            each(disks, secondary -> secondary.store(Stage.COMMITTING));
+        } catch (BlockException e) {
+            // A record may have been stored, so the primary must not change the targets any more.
+            String cause = "cannot store the failover: " + e.getMessage();
+            failSecondaries(cause);
+            throw new BlockException(e.kind(), cause + ". Remove the cause, and repeat the failover", e);
         }
     }
 
-    /// Cancels running commits. No data is lost: it stays in the active and hidden disks.
+    private void stopPrimaries() {
+        for (Disk disk : disks(Stage::isStarted)) {
+            disk.device().enter(Stage.STOPPED, null);
+        }
+    }
+
+    /// Cancels running commits. They continue when their nodes are opened again.
     @Override
     public void close() {
-        for (LiveJob job : commits) {
-            try {
-                job.cancel(true);
-            } catch (BlockException _) {
-                // It has ended.
-            }
-            job.awaitEnd(DRAIN_TIMEOUT);
-        }
+        secondaries(Stage::isPromoted).forEach(disk -> disk.secondary().cancelCommit());
     }
 
     /// Returns a message about the first failed disk; null if none has failed.
     public @Nullable String problem() {
-        for (Disk disk : disks(EnumSet.allOf(Stage.class))) {
-            String found = problem(disk);
-            if (found != null) {
-                return disk.invalid(found).getMessage();
+        for (Disk disk : disks(stage -> true)) {
+            String error = disk.device().state().error();
+            if (error != null) {
+                return disk.invalid(error).getMessage();
             }
         }
         return null;
     }
 
-    private @Nullable String problem(Disk disk) {
-        if (disk.device().stage() == Stage.NEW) {
-            return NOT_STARTED;
-        }
-        BlockException failure = disk.device().failure();
-        if (disk.isSecondary() && disk.device().stage() == Stage.RUNNING) {
-            try {
-                failure = images(disk).refusal();
-            } catch (BlockException e) {
-                failure = e;
-            }
-        }
-        return failure == null ? null : failure.getMessage();
-    }
-
-    private void checkStarted() throws BlockException {
-        for (Disk disk : disks(EnumSet.of(Stage.NEW))) {
-            throw disk.invalid(NOT_STARTED);
-        }
-    }
-
-    private List<Disk> disks(Set<Stage> stages) {
+    private List<Disk> disks(Predicate<Stage> stages) {
         List<Disk> found = new ArrayList<>();
         for (Node node : graph.nodes()) {
-            if (node.bare() instanceof ReplicationDevice device && stages.contains(device.stage())) {
+            if (node.bare() instanceof ReplicationDevice device && stages.test(device.stage())) {
                 found.add(new Disk(node, device));
             }
         }
         return found;
     }
 
-    private SecondaryDisk images(Disk disk) throws BlockException {
-        return new SecondaryDisk(graph, disk.node());
+    private List<Disk> secondaries(Predicate<Stage> stages) {
+        return disks(stages).stream().filter(Disk::isSecondary).toList();
     }
 
-    private List<SecondaryDisk> running() throws BlockException {
-        List<SecondaryDisk> found = new ArrayList<>();
-        for (Disk disk : disks(EnumSet.of(Stage.RUNNING))) {
-            if (disk.isSecondary()) {
-                found.add(images(disk));
-            }
+    private static void each(List<Disk> disks, Step<Secondary> step) throws BlockException {
+        for (Disk disk : disks) {
+            step.apply(disk.secondary());
         }
-        return found;
     }
 
-    /// Prepares each disk, then applies a step to all of them in one transaction.
-    private void change(List<SecondaryDisk> disks, Opening opening, Step step) throws BlockException {
-        try {
-            for (SecondaryDisk disk : disks) {
-                opening.open(disk);
-            }
-            Node[] touched = disks.stream().map(SecondaryDisk::disk).toArray(Node[]::new);
-            try (Change change = graph.change(DRAIN_TIMEOUT, touched)) {
-                for (SecondaryDisk disk : disks) {
-                    step.apply(disk, change);
-                }
-                change.commit();
-            }
+    /// Runs a step in one transaction, while all the secondaries are drained.
+    private void change(List<Disk> disks, Step<Change> step) throws BlockException {
+        List<Node> targets = new ArrayList<>();
+        each(disks, secondary -> targets.add(secondary.images().disk()));
+        try (Change change = graph.change(DRAIN_TIMEOUT, targets.toArray(Node[]::new))) {
+            step.apply(change);
+            change.commit();
         } finally {
-            for (SecondaryDisk disk : disks) {
-                disk.releaseOpened();
-            }
+            each(disks, Secondary::closeUnusedFilters);
         }
     }
 
-    private void runExclusively(Action action) throws BlockException {
-        if (!busy.compareAndSet(false, true)) {
+    private void runExclusively(Call action) throws BlockException {
+        if (!idle.tryAcquire()) {
             throw new BlockException(Kind.INVALID, "another command is changing the replication: try again");
         }
         try {
+            disks(Stage.NEW::equals).forEach(this::tryRecover);
             action.run();
         } finally {
-            busy.set(false);
+            idle.release();
         }
     }
 }

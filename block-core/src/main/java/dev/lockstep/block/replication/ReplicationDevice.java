@@ -1,5 +1,6 @@
 package dev.lockstep.block.replication;
 
+import dev.lockstep.block.AbandonableCalls.Call;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
@@ -10,21 +11,17 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.WriteOnlyCapable;
 import dev.lockstep.block.graph.WriteTracker;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.List;
-import java.util.Queue;
+import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /// The device of one `replication` node. Its behaviour depends on its mode and on the stage that
 /// [Replication] has set.
 public final class ReplicationDevice extends FilterDevice implements Drainable, WriteTracker, WriteOnlyCapable {
-    /// How long a graph change waits for an unresponsive replica: half of the drain time-out.
-    private static final int ANSWER_SECONDS = 5;
-
     /// The role of a node.
     public enum Mode {
         /// Forwards writes to the secondary.
@@ -33,39 +30,50 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         SECONDARY
     }
 
-    /// The life cycle of a node.
-    enum Stage {
-        /// Replication has not started, so reads and writes fail.
-        NEW,
-        RUNNING,
-        /// Ended without a failover.
-        STOPPED,
-        /// Promoted by a failover.
-        PROMOTED,
-        /// Promoted, but the commit failed. The guest continues on the active and hidden disks.
-        UNCOMMITTED
-    }
-
-    private interface Request {
-        void run() throws BlockException;
-    }
+    /// @param error the fault and its remedy, or null
+    record State(Stage stage, @Nullable String error) {}
 
     private final Gate file;
     private final Mode mode;
     private final String topId;
+    private final Duration timeout;
+    private final AtomicReference<State> state =
+            new AtomicReference<>(new State(Stage.NEW, "replication has not been started"));
 
-    /// One latch for each drain in progress.
-    private final Queue<CountDownLatch> drains = new ConcurrentLinkedQueue<>();
-
-    private final AtomicReference<@Nullable BlockException> failure = new AtomicReference<>();
-    private volatile Stage stage = Stage.NEW;
+    private volatile @Nullable Role role;
+    private volatile Consumer<State> listener = _ -> {};
 
     /// @param topId the node that the guest of a secondary uses; empty for a primary
-    ReplicationDevice(Gate file, Mode mode, String topId) {
+    /// @param timeout how long a primary waits for a request to its replica
+    ReplicationDevice(Gate file, Mode mode, String topId, Duration timeout) {
         super(file);
         this.file = file;
         this.mode = mode;
         this.topId = topId;
+        this.timeout = timeout;
+    }
+
+    /// Called before the node leaves [Stage#NEW]. The listener receives each new state, and must not block.
+    void attach(Role role, Consumer<State> listener) {
+        this.listener = listener;
+        this.role = role;
+    }
+
+    @Nullable
+    Role role() {
+        return role;
+    }
+
+    Gate file() {
+        return file;
+    }
+
+    Duration timeout() {
+        return timeout;
+    }
+
+    State state() {
+        return Objects.requireNonNull(state.get());
     }
 
     Mode mode() {
@@ -77,12 +85,12 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     }
 
     Stage stage() {
-        return stage;
+        return state().stage();
     }
 
     @Override
     public boolean isTracking() {
-        return stage == Stage.RUNNING;
+        return stage().isStarted();
     }
 
     @Override
@@ -90,20 +98,20 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         return mode == Mode.PRIMARY;
     }
 
-    /// Enters a stage and clears the recorded failure.
-    void enter(Stage next) {
-        failure.set(null);
-        stage = next;
+    void enter(Stage stage, @Nullable String error) {
+        State next = new State(stage, error);
+        if (!next.equals(state.getAndSet(next))) {
+            listener.accept(next);
+        }
     }
 
-    /// Returns the first error in this stage, or null.
-    @Nullable
-    BlockException failure() {
-        return failure.get();
-    }
-
-    void remember(BlockException cause) {
-        failure.compareAndSet(null, cause);
+    /// Enters a stage with an error, unless the node has left the stage `from`.
+    void move(Stage from, Stage to, String error) {
+        State next = new State(to, error);
+        State before = state.getAndUpdate(now -> now.stage() == from ? next : now);
+        if (before.stage() == from && !before.equals(next)) {
+            listener.accept(next);
+        }
     }
 
     @Override
@@ -121,7 +129,10 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         checkWritable("write", offset, source.remaining());
-        pass(() -> child.write(offset, source, flags));
+        ByteBuffer data = mode == Mode.PRIMARY
+                ? ByteBuffer.allocate(source.remaining()).put(source).flip()
+                : source;
+        pass(() -> child.write(offset, data, flags));
         source.position(source.limit());
     }
 
@@ -141,7 +152,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
 
     @Override
     public void flush() throws BlockException {
-        if (mode == Mode.SECONDARY || stage == Stage.RUNNING) {
+        if (mode == Mode.SECONDARY || stage() == Stage.RUNNING) {
             pass(child::flush);
         }
     }
@@ -156,48 +167,38 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         return isReadable() && child.writeNow(offset, source);
     }
 
-    /// A replica that hangs must not block a graph change, such as its own removal.
     @Override
     public void beginDrain() {
-        CountDownLatch end = new CountDownLatch(1);
-        drains.add(end);
-        if (mode == Mode.PRIMARY) {
-            Thread.startVirtualThread(() -> giveUpUnless(end));
+        if (role instanceof Primary primary) {
+            primary.beginDrain();
         }
     }
 
     @Override
     public void endDrain() {
-        drains.remove().countDown();
-    }
-
-    private void giveUpUnless(CountDownLatch end) {
-        try {
-            if (end.await(ANSWER_SECONDS, TimeUnit.SECONDS) || file.inFlight() == 0) {
-                return;
-            }
-        } catch (InterruptedException _) {
-            return;
+        if (role instanceof Primary primary) {
+            primary.endDrain();
         }
-        file.fail(new BlockException(
-                Kind.TIMEOUT,
-                "the replica did not respond for %d s during a graph change; add it again".formatted(ANSWER_SECONDS)));
     }
 
-    /// Runs a request. A primary records a failure instead of passing it to the guest.
-    private void pass(Request request) throws BlockException {
-        try {
+    @Override
+    public void close() throws BlockException {
+        Role attached = role;
+        if (attached != null) {
+            attached.close();
+        }
+    }
+
+    private void pass(Call request) throws BlockException {
+        if (role instanceof Primary primary) {
+            primary.forward(request);
+        } else {
             request.run();
-        } catch (BlockException e) {
-            if (mode == Mode.SECONDARY) {
-                throw e;
-            }
-            remember(e);
         }
     }
 
     private boolean isReadable() {
-        return mode == Mode.SECONDARY && stage != Stage.NEW;
+        return mode == Mode.SECONDARY && stage().isServed();
     }
 
     private void checkReadable(String operation, long offset, long length) throws BlockException {
@@ -208,8 +209,9 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     }
 
     private void checkWritable(String operation, long offset, long length) throws BlockException {
-        if (!isReadable() && stage != Stage.RUNNING) {
-            throw refused(operation, offset, length, "replication is not running");
+        if (!isReadable() && !stage().isStarted()) {
+            String cause = stage() == Stage.NEW ? null : state().error();
+            throw refused(operation, offset, length, cause == null ? "replication is not running" : cause);
         }
     }
 

@@ -5,11 +5,13 @@ import dev.lockstep.block.open.Edge;
 import dev.lockstep.block.open.NodeOptions;
 import dev.lockstep.block.open.Opener;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
+import java.time.Duration;
 
 /// The driver `replication`. The package's description has its options.
 public final class ReplicationOpener {
     private static final String MODE = "mode";
     private static final String TOP_ID = "top-id";
+    private static final int TIMEOUT_SECONDS_DEFAULT = 20;
 
     private ReplicationOpener() {}
 
@@ -21,11 +23,13 @@ public final class ReplicationOpener {
             if (options.has(TOP_ID)) {
                 throw options.invalid("'%s' applies only to a secondary; omit it".formatted(options.whole(TOP_ID)));
             }
+            Duration timeout =
+                    Duration.ofSeconds(options.number("timeout", 1, Integer.MAX_VALUE, TIMEOUT_SECONDS_DEFAULT));
             Edge copy = options.child("file");
-            return () -> new ReplicationDevice(copy.gate(), mode, "");
+            return () -> new ReplicationDevice(copy.gate(), mode, "", timeout);
         }
         String topId = options.text(TOP_ID);
         Edge active = options.childAboveWritten("file");
-        return () -> new ReplicationDevice(active.gate(), mode, topId);
+        return () -> new ReplicationDevice(active.gate(), mode, topId, Duration.ZERO);
     }
 }

@@ -3,10 +3,12 @@ package dev.lockstep.block.replication;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWrite;
-import dev.lockstep.block.filter.copybeforewrite.CopyBeforeWriteOpener;
 import dev.lockstep.block.filter.snapshotaccess.SnapshotAccessOpener;
 import dev.lockstep.block.format.Layer;
+import dev.lockstep.block.graph.Access;
+import dev.lockstep.block.graph.Access.Sharing;
 import dev.lockstep.block.graph.Change;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
@@ -19,9 +21,12 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.open.Registry;
-import java.time.Duration;
+import dev.lockstep.block.overlay.BufferOverlay;
+import dev.lockstep.block.overlay.ByteBudget;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Objects;
+import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /// The images below a secondary's node, as currently found in the graph. While replication runs,
@@ -45,9 +50,18 @@ final class SecondaryDisk {
     /// The active and the hidden disk.
     private static final int LAYERS = 2;
 
-    private static final Registry DRIVERS = Registry.ofCore()
-            .with("copy-before-write", CopyBeforeWriteOpener::read)
-            .with(SNAPSHOT, SnapshotAccessOpener::read);
+    private static final Registry DRIVERS = Registry.ofCore().with(SNAPSHOT, SnapshotAccessOpener::read);
+
+    /// The way in which the primary reaches the target disk. All but the first lead through a [TargetGuard].
+    enum Route {
+        DIRECT,
+        /// Through the copy-before-write filter.
+        PRESERVING,
+        /// Without before-images.
+        WATCHED,
+        /// Read-only.
+        FENCED
+    }
 
     private final Graph graph;
     private final Node active;
@@ -55,9 +69,6 @@ final class SecondaryDisk {
     private final Node disk;
     private final @Nullable Node snapshot;
     private final @Nullable Node saving;
-
-    /// The nodes that the next transaction inserts.
-    private @Nullable Opened addition;
 
     /// Finds the images and filters below a node.
     ///
@@ -99,10 +110,21 @@ final class SecondaryDisk {
         return disk;
     }
 
-    /// Why a write of the primary was refused, or null.
-    @Nullable
-    BlockException refusal() {
-        return saving != null && saving.bare() instanceof CopyBeforeWrite filter ? filter.refusal() : null;
+    BlockDevice active() {
+        return active.bare();
+    }
+
+    BlockDevice hidden() {
+        return hidden.bare();
+    }
+
+    boolean isEmpty() throws BlockException {
+        return !StageRecord.hasWrites(active()) && !StageRecord.hasWrites(hidden());
+    }
+
+    /// Identifies the target by its file name without the directory, so that the images can be moved.
+    int targetHash() {
+        return disk.filename().substring(disk.filename().lastIndexOf('/') + 1).hashCode();
     }
 
     /// Checks that the images have equal sizes, are writable, and can be emptied.
@@ -125,91 +147,119 @@ final class SecondaryDisk {
     }
 
     /// Makes the secondary disk's current contents the checkpoint. No request may be in flight.
-    void renew() throws BlockException {
+    ///
+    /// The hidden disk is emptied first. After a commit, the guest's view is then the same at every step.
+    void empty() throws BlockException {
         if (saving != null && saving.bare() instanceof CopyBeforeWrite filter) {
             filter.renew();
         }
-        for (Node node : List.of(active, hidden)) {
+        for (Node node : List.of(hidden, active)) {
             if (node.bare() instanceof Layer layer) {
                 layer.makeEmpty();
             }
         }
     }
 
-    /// Opens the filters, for [#start].
-    void openFilters() throws BlockException {
-        addition = DRIVERS.open(
-                graph,
-                Options.EMPTY
-                        .with("driver", SNAPSHOT)
-                        .with("file.driver", "copy-before-write")
-                        .with("file.file", disk.name())
-                        .with("file.target", hidden.name()),
-                Inherited.NOTHING);
-    }
-
-    /// Opens a read-only node above the secondary disk, for [#fence].
-    void openFence() throws BlockException {
-        addition = DRIVERS.open(
-                graph,
-                Options.EMPTY.with("driver", "raw").with("file", disk.name()),
-                Inherited.NOTHING.withReadOnly(true));
-    }
-
-    /// Inserts the filters. The secondary disk's current contents become the checkpoint.
-    void start(Change change) throws BlockException {
-        Node upper = Objects.requireNonNull(addition).root();
-        renew();
-        change.replace(disk, child(upper, FILE));
-        change.replace(hidden, upper);
-    }
-
-    /// Removes the filters without a failover. All users then see the current secondary disk.
-    void stop(Change change) throws BlockException {
-        renew();
-        takeOut(change, disk);
-    }
-
-    /// Flushes the hidden disk, removes the filters, and makes the secondary disk read-only for the
-    /// primary.
-    void fence(Change change) throws BlockException {
-        hidden.device().flush();
-        takeOut(change, Objects.requireNonNull(addition).root());
-    }
-
-    private void takeOut(Change change, Node successor) throws BlockException {
-        if (snapshot != null && saving != null) {
+    /// Moves the users of the secondary disk to a route. [#closeUnusedFilters] must follow the change.
+    ///
+    /// @return the node of the new guard, or null if the route has none
+    @Nullable
+    Node route(Change change, Route route, Secondary secondary) throws BlockException {
+        List<Gate> staying = new ArrayList<>(hidden.children().values());
+        if (snapshot != null) {
             change.replace(snapshot, hidden);
-            change.replace(saving, successor);
         }
+        for (Node old : guards()) {
+            change.replace(old, disk, snapshot == null ? List.of() : snapshot.children().values());
+            staying.addAll(old.children().values());
+        }
+        if (route == Route.DIRECT) {
+            return null;
+        }
+        Node guard = addGuard(route, secondary);
+        change.replace(disk, guard, staying);
+        if (route == Route.PRESERVING) {
+            Opened view = DRIVERS.open(
+                    graph, Options.EMPTY.with("driver", SNAPSHOT).with(FILE, guard.name()), Inherited.NOTHING);
+            Node upper = view.root();
+            view.leaveToGraph();
+            graph.leaveToUsers(upper);
+            change.replace(hidden, upper, staying);
+        }
+        return guard;
     }
 
-    /// Hands the nodes that were opened over to their users, or closes them if they have none.
-    void releaseOpened() throws BlockException {
-        Opened opened = addition;
-        addition = null;
-        if (opened != null) {
-            Node root = opened.root();
-            if (!graph.users(root).isEmpty()) {
-                opened.leaveToGraph();
-                graph.leaveToUsers(root);
+    private Node addGuard(Route route, Secondary secondary) throws BlockException {
+        String name = graph.freshName();
+        String user = "node '%s'".formatted(name);
+        boolean preserves = route == Route.PRESERVING;
+        Access access = new Access(route == Route.FENCED, preserves ? Sharing.EVERY_WRITE : Sharing.AS_USERS);
+        Gate file = graph.connect(disk, user, FILE, access);
+        Capabilities capabilities = new Gate(disk.device()).capabilities();
+        Map<String, Gate> children = new LinkedHashMap<>(Map.of(FILE, file));
+        Node guard;
+        if (preserves) {
+            Gate target = graph.connect(hidden, user, TARGET, new Access(false, Sharing.AS_USERS));
+            children.put(TARGET, target);
+            var before = new BufferOverlay(
+                    "old bytes of " + file.description(),
+                    file,
+                    target,
+                    CopyBeforeWrite.clusterBytes(0),
+                    ByteBudget.unlimited());
+            var filter = new CopyBeforeWrite(file, before);
+            var device = new TargetGuard(filter, capabilities, secondary);
+            guard = new Node(name, "copy-before-write", disk.filename(), device, filter, children);
+        } else {
+            guard = new Node(name, "raw", disk.filename(), new TargetGuard(file, capabilities, secondary), children);
+        }
+        graph.add(guard);
+        return guard;
+    }
+
+    private List<Node> guards() {
+        return parents(disk).stream()
+                .filter(node -> node.device() instanceof TargetGuard)
+                .toList();
+    }
+
+    private List<Node> parents(Node child) {
+        return graph.nodes().stream()
+                .filter(node -> node.children().values().stream().anyMatch(edge -> child.equals(graph.target(edge))))
+                .toList();
+    }
+
+    /// Closes the filters that a change has removed, or has not inserted because it failed.
+    ///
+    /// @param current the guard that stays even without users
+    void closeUnusedFilters(@Nullable Node current) throws BlockException {
+        for (Node guard : guards()) {
+            if (!guard.equals(current)) {
+                for (Node view : parents(guard)) {
+                    if (view.driver().equals(SNAPSHOT)) {
+                        closeIfUnused(view);
+                    }
+                }
+                closeIfUnused(guard);
             }
-            opened.close();
         }
     }
 
-    /// Returns the job that commits the images to the secondary disk and then replaces them with it.
-    LiveWork commit(Duration timeout) throws BlockException {
-        LiveOptions options =
-                new LiveOptions(graph, "failover of " + active, LAYERS, LiveOptions.Requests.DEFAULT, "", timeout);
-        return new MirrorWork(options, active, disk, MirrorOptions.BACKGROUND);
+    private void closeIfUnused(Node node) throws BlockException {
+        if (graph.nodes().contains(node) && graph.users(node).isEmpty()) {
+            graph.remove(node);
+        }
     }
 
-    /// Closes the filters after their removal from the graph.
-    void closeFilters() throws BlockException {
-        if (snapshot != null && saving != null) {
-            graph.remove(snapshot);
-            graph.remove(saving);
-        }
+    /// Returns the job that commits the images to the secondary disk, empties them, and then replaces them with it.
+    LiveWork commit() throws BlockException {
+        check();
+        var options = new LiveOptions(
+                graph, "failover of " + active, LAYERS, LiveOptions.Requests.DEFAULT, "", Replication.DRAIN_TIMEOUT);
+        var mirror = new MirrorOptions(null, false, false, MirrorOptions.GRANULARITY_DEFAULT, true, (_, target) -> {
+            empty();
+            return target;
+        });
+        return new MirrorWork(options, active, disk, mirror);
     }
 }

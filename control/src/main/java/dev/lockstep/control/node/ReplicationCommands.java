@@ -2,14 +2,19 @@ package dev.lockstep.control.node;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.replication.Replication;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
+import dev.lockstep.block.replication.ReplicationStatus;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.lookup.Names;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.util.List;
+import java.util.Objects;
+import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 
 /// The Xen and COLO commands, which act on all `replication` nodes at once.
@@ -17,6 +22,10 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public final class ReplicationCommands {
+    /// The event for a change of a node's state or error.
+    public static final String STATE_CHANGED = "REPLICATION_STATE_CHANGED";
+
+    private final Graph graph;
     private final Replication replication;
 
     /// Arguments of `xen-set-replication`.
@@ -30,10 +39,24 @@ public final class ReplicationCommands {
             @Argument("Whether stopping is a failover, after which the secondary continues from the last "
                     + "checkpoint.")
             @Nullable
-            Boolean failover) {}
+            Boolean failover,
 
-    public ReplicationCommands(Names names) {
-        replication = new Replication(names.graph(), names::deviceOrNull);
+            @Argument(
+                    value = "Whether a secondary empties active and hidden disks that may have the only copy of some"
+                            + " data. With `failover`, whether it commits disks in the state `unknown`. QEMU has no"
+                            + " such argument.",
+                    otherwise = "false")
+            boolean force) {}
+
+    public ReplicationCommands(Names names, BiConsumer<String, ObjectNode> events) {
+        graph = names.graph();
+        replication =
+                new Replication(graph, names::deviceOrNull, status -> events.accept(STATE_CHANGED, describe(status)));
+    }
+
+    /// Puts a `replication` node that was just opened into its stored state.
+    public void recover(Node node) {
+        replication.recover(node);
     }
 
     public List<Command<?>> commands() {
@@ -46,13 +69,46 @@ public final class ReplicationCommands {
                 Command.action(
                         "xen-colo-do-checkpoint",
                         "Takes a checkpoint: every secondary discards its guest's writes and shows the current "
-                                + "replica.",
+                                + "replica. Fails if a secondary has missed a write.",
                         Command.Nothing.class,
                         _ -> replication.checkpoint()),
                 Command.query(
                         "query-xen-replication-status",
                         "Reports whether any replicated disk has had an error.",
-                        _ -> status()));
+                        _ -> status()),
+                Command.query(
+                        "query-replication",
+                        "Lists the `replication` nodes, with their states, their errors and the progress of their"
+                                + " commits. QEMU has no such command.",
+                        _ -> Json.array()
+                                .addAll(ReplicationStatus.ofAll(graph).stream()
+                                        .map(ReplicationCommands::describe)
+                                        .toList())));
+    }
+
+    private static ObjectNode describe(ReplicationStatus status) {
+        ObjectNode data = Json.object()
+                .put("node-name", status.node())
+                .put("mode", status.mode() == Mode.PRIMARY ? "primary" : "secondary")
+                .put("state", status.stage().label())
+                .put("redundant", status.isRedundant())
+                .put("commit-done-bytes", status.commitDoneBytes())
+                .put("commit-total-bytes", status.commitTotalBytes());
+        return status.error() == null ? data : data.put("error", status.error());
+    }
+
+    /// Returns an entry of `query-disk-health` for each node whose disk has no working replica.
+    public static List<ObjectNode> unhealthy(Graph graph) {
+        return ReplicationStatus.ofAll(graph).stream()
+                .filter(status -> !status.isRedundant())
+                .map(status -> Json.object()
+                        .put("device", status.node())
+                        .put("healthy", false)
+                        .put(
+                                "error",
+                                Objects.requireNonNullElse(
+                                        status.error(), "the disk has no replica; add a secondary to its quorum")))
+                .toList();
     }
 
     public void close() {
@@ -61,9 +117,9 @@ public final class ReplicationCommands {
 
     private void set(Setting asked) throws QmpException, BlockException {
         if (!asked.enable()) {
-            replication.stop(Boolean.TRUE.equals(asked.failover()));
+            replication.stop(Boolean.TRUE.equals(asked.failover()), asked.force());
         } else if (asked.failover() == null) {
-            replication.start(asked.primary() ? Mode.PRIMARY : Mode.SECONDARY);
+            replication.start(asked.primary() ? Mode.PRIMARY : Mode.SECONDARY, asked.force());
         } else {
             throw new QmpException("Parameter 'failover' is only for stopping replication");
         }

@@ -2,6 +2,7 @@ package dev.lockstep.block.qcow2.layout;
 
 import dev.lockstep.block.BlockException;
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
@@ -186,6 +187,16 @@ public record Header(
     /// Returns a copy with another disk size.
     public Header withSize(long bytes) {
         return but().size(bytes).build();
+    }
+
+    /// Returns a copy with an extension, in place of any of the same type.
+    ///
+    /// @hidden
+    public Header withExtension(UnknownExtension extension) {
+        List<UnknownExtension> all = new ArrayList<>(unknownExtensions);
+        all.removeIf(other -> other.type() == extension.type());
+        all.add(extension);
+        return but().unknown(all, unknownFields()).build();
     }
 
     /// Returns a copy with another backing file, or none.
