@@ -259,7 +259,9 @@ public final class MirrorWork implements LiveWork {
                 change.remeasure();
             }
             Node complete = pivots ? mirror.completion().of(change, target) : target;
-            change.replace(inserted.node(), pivots && replaced == null ? complete : source);
+            // A commit's filter is taken out first. Otherwise it would reject new writers of the base until it closes.
+            boolean direct = pivots && replaced == null && !options.graph().isAbove(source, complete);
+            change.replace(inserted.node(), direct ? complete : source);
             if (pivots && replaced == null) {
                 // Users that connected to the source after the job began.
                 change.replace(source, complete, inserted.own());

@@ -44,8 +44,12 @@ final class TargetGuard extends FilterDevice implements WriteGuard {
         change(true, () -> child.discard(offset, length));
     }
 
+    /// A fenced primary has no writes to flush.
     @Override
     public void flush() throws BlockException {
+        if (child.capabilities().readOnly()) {
+            return;
+        }
         try {
             child.flush();
         } catch (BlockException e) {
