@@ -44,6 +44,8 @@ class MetricsIT {
                 Set.of("lockstep_vm_fault_tolerant", "lockstep_vm_state", "lockstep_vm_checkpoints_pause_seconds"));
         // These need a quorum. QuorumHealthTest covers them.
         wanted.removeIf(name -> name.startsWith("lockstep_quorum_"));
+        // ReplicationHealthTest covers these.
+        wanted.removeIf(name -> name.startsWith("lockstep_replication_"));
         // ClusterCommandsIT covers these.
         wanted.removeIf(name -> name.startsWith("lockstep_cluster_"));
         assertTrue(wanted.size() > 10, wanted::toString);

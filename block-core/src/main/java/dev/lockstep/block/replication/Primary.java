@@ -102,8 +102,7 @@ final class Primary implements Role {
     private void probe() {
         while (!await(closed, PROBE_INTERVAL)) {
             if (drains.isEmpty() && replica.inFlight() == 0) {
-                forward(() ->
-                        replica.read(0, ByteBuffer.allocate((int) Math.min(Units.SECTOR_BYTES, replica.size()))));
+                forward(() -> replica.read(0, ByteBuffer.allocate((int) Math.min(Units.SECTOR_BYTES, replica.size()))));
             }
         }
     }

@@ -232,7 +232,7 @@ public final class Replication implements AutoCloseable {
         runExclusively(() -> {
             List<Disk> disks = secondaries(Stage::isStarted);
             change(disks, _ -> {
-                for (Disk disk : disks(stage -> true)) {
+                for (Disk disk : disks(_ -> true)) {
                     if (!disk.stage().isServed() || (disk.isSecondary() && disk.stage() == Stage.FAILED)) {
                         throw disk.cannot("take a checkpoint");
                     }
@@ -351,7 +351,7 @@ public final class Replication implements AutoCloseable {
 
     /// Returns a message about the first failed disk; null if none has failed.
     public @Nullable String problem() {
-        for (Disk disk : disks(stage -> true)) {
+        for (Disk disk : disks(_ -> true)) {
             String error = disk.device().state().error();
             if (error != null) {
                 return disk.invalid(error).getMessage();

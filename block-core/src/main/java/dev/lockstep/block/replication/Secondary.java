@@ -174,7 +174,9 @@ final class Secondary implements Role, LiveListener {
             throw new BlockException(
                     Kind.IO,
                     "node '%s' rejects the primary's writes: %s"
-                            .formatted(node, isClosed ? "it is closed" : device.state().error()));
+                            .formatted(
+                                    node,
+                                    isClosed ? "it is closed" : device.state().error()));
         }
         if (stage != Stage.RUNNING && mayBeSealed) {
             invalidation.flush();
@@ -208,7 +210,7 @@ final class Secondary implements Role, LiveListener {
 
     private static String failureText(String cause) {
         return cause + ". The last complete checkpoint is kept: fail over to it, or discard it by stopping"
-                + " replication with force=on, and resynchronise";
+                + " or starting replication with force=on, and resynchronise";
     }
 
     void loseCheckpoint(String cause) {

@@ -170,7 +170,10 @@ final class SecondaryDisk {
             change.replace(snapshot, hidden);
         }
         for (Node old : guards()) {
-            change.replace(old, disk, snapshot == null ? List.of() : snapshot.children().values());
+            change.replace(
+                    old,
+                    disk,
+                    snapshot == null ? List.of() : snapshot.children().values());
             staying.addAll(old.children().values());
         }
         if (route == Route.DIRECT) {

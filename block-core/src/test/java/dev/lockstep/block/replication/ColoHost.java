@@ -111,7 +111,9 @@ final class ColoHost {
     }
 
     List<Stage> stages() {
-        return ReplicationStatus.ofAll(graph).stream().map(ReplicationStatus::stage).toList();
+        return ReplicationStatus.ofAll(graph).stream()
+                .map(ReplicationStatus::stage)
+                .toList();
     }
 
     void awaitCommits() {

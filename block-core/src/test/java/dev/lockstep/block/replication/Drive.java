@@ -125,7 +125,8 @@ final class Drive implements BlockDevice, Resizable {
         if (flushHasFailed) {
             throw new BlockException(Kind.IO, "the flush has failed");
         }
-        unflushed.forEach(write -> System.arraycopy(write.data().array(), 0, durable, write.offset(), write.data().limit()));
+        unflushed.forEach(write -> System.arraycopy(
+                write.data().array(), 0, durable, write.offset(), write.data().limit()));
         unflushed.clear();
     }
 

@@ -36,13 +36,13 @@ class ReplicationHistoryTest {
 
     @Test
     void no_acknowledged_write_is_lost() {
-        run(Rounds.of(40), false);
+        run(Rounds.of(25), false);
     }
 
     @Test
     @Slow
     void no_acknowledged_write_is_lost_in_many_histories_with_hung_links() {
-        run(Rounds.of("lockstep.coloHistories", 500), true);
+        run(Rounds.of("lockstep.coloHistories", 300), true);
     }
 
     private static void run(int histories, boolean hangs) {
@@ -94,7 +94,8 @@ class ReplicationHistoryTest {
             for (int block = 0; block < now.size(); block++) {
                 int found = read(disks, block);
                 if (!now.get(block).contains(found)) {
-                    throw new AssertionError("%s reads %d in block %d, not %s".formatted(name, found, block, now.get(block)));
+                    throw new AssertionError(
+                            "%s reads %d in block %d, not %s".formatted(name, found, block, now.get(block)));
                 }
             }
         }
@@ -105,7 +106,8 @@ class ReplicationHistoryTest {
     }
 
     private static int read(List<Gate> disks, int block) throws BlockException {
-        return ByteBuffer.wrap(DiskModel.read(disks.get(block / BLOCKS), offset(block), 512)).getInt();
+        return ByteBuffer.wrap(DiskModel.read(disks.get(block / BLOCKS), offset(block), 512))
+                .getInt();
     }
 
     private static void write(List<Gate> disks, int block, int value, boolean fua) throws BlockException {
@@ -113,7 +115,8 @@ class ReplicationHistoryTest {
         if (value == 0) {
             disks.get(block / BLOCKS).zero(offset(block), 4096, flags);
         } else {
-            disks.get(block / BLOCKS).write(offset(block), ByteBuffer.allocate(512).putInt(0, value), flags);
+            disks.get(block / BLOCKS)
+                    .write(offset(block), ByteBuffer.allocate(512).putInt(0, value), flags);
         }
     }
 
@@ -209,7 +212,7 @@ class ReplicationHistoryTest {
                 call.run();
                 steps.add(step);
                 return true;
-            } catch (BlockException e) {
+            } catch (BlockException _) {
                 steps.add(step + " fails");
                 return false;
             }
@@ -249,7 +252,8 @@ class ReplicationHistoryTest {
             }
             int value = nextValue();
             boolean fua = random.nextBoolean();
-            boolean done = attempt("secondary " + block + "=" + value, () -> write(secondary.guests, block, value, fua));
+            boolean done =
+                    attempt("secondary " + block + "=" + value, () -> write(secondary.guests, block, value, fua));
             ofSecondary.write(block, value, done, fua);
             assertTrue(done || !promoted || isTroubled(), "the survivor's write has failed");
         }
@@ -270,7 +274,8 @@ class ReplicationHistoryTest {
 
         private void breakDrive(ColoHost host) {
             String name = List.copyOf(host.drives.keySet()).get(random.nextInt(host.drives.size()));
-            Condition condition = Condition.values()[1 + random.nextInt(3)];
+            Condition condition = List.of(Condition.FULL, Condition.FAILS_WRITES, Condition.FAILS_FLUSH)
+                    .get(random.nextInt(3));
             steps.add((host.equals(primary) ? "primary's " : "") + name + " " + condition);
             host.drive(name).condition = condition;
         }

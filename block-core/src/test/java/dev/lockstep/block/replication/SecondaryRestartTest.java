@@ -163,7 +163,8 @@ class SecondaryRestartTest {
             case "new active" -> host.drives.remove("active0");
             case "new hidden" -> host.drives.remove("hidden0");
             case "foreign" -> host.drives.put("hidden0", host.drive("hidden1").copy());
-            case "swapped" -> host.drives.putAll(Map.of("active0", host.drive("hidden0"), "hidden0", host.drive("active0")));
+            case "swapped" ->
+                host.drives.putAll(Map.of("active0", host.drive("hidden0"), "hidden0", host.drive("active0")));
             case "stale" -> host.drives.put("active0", stale);
             default -> host.targetName = "other.raw";
         }

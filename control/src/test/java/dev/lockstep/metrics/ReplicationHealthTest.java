@@ -1,0 +1,176 @@
+package dev.lockstep.metrics;
+
+import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.filter.fault.Fault;
+import dev.lockstep.block.filter.fault.FaultDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.create.Qcow2Creator;
+import dev.lockstep.control.Daemon;
+import dev.lockstep.image.KeyValues;
+import dev.lockstep.qmp.Json;
+import dev.lockstep.qmp.QmpServer;
+import io.prometheus.metrics.model.snapshots.GaugeSnapshot.GaugeDataPointSnapshot;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/// Tests that each loss of a `replication` node's redundancy reaches the events, the metrics and the health check.
+class ReplicationHealthTest {
+    private static final int SIZE = 1 << 20;
+
+    private final QmpServer monitor = new QmpServer(new QmpServer.Version(0, 0, 0), InstantSource.system());
+    private final Daemon daemon = new Daemon(monitor);
+    private final ServerState server = new ServerState(monitor::execute);
+    private final FaultDevice disk = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
+    private final FaultDevice link = new FaultDevice(new Gate(new MemoryDevice(SIZE)));
+
+    @BeforeEach
+    void addDisks() throws BlockException {
+        daemon.graph().add(new Node("disk", "memory", "", disk, Map.of()));
+        daemon.graph().add(new Node("link", "memory", "", link, Map.of()));
+    }
+
+    @AfterEach
+    void close() throws IOException {
+        try (monitor) {
+            daemon.close();
+        }
+    }
+
+    private void run(String command, String arguments) throws Exception {
+        daemon.execute(command, KeyValues.parse(arguments));
+    }
+
+    private void addQuorum(String child) throws Exception {
+        run("blockdev-add", "driver=quorum,node-name=top,vote-threshold=1,read-pattern=fifo,children.0=" + child);
+    }
+
+    private void addReplica(int timeoutSeconds) throws Exception {
+        run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=link,timeout=" + timeoutSeconds);
+        run("xen-set-replication", "enable=on,primary=on");
+        run("x-blockdev-change", "parent=top,node=copy");
+        assertEquals(List.of(), server.failures());
+        assertEquals(1, gauge("redundant").getValue());
+    }
+
+    private Gate connect(String node) {
+        return daemon.graph().connect(Objects.requireNonNull(daemon.graph().node(node)), false);
+    }
+
+    private void write(String node) throws BlockException {
+        Gate edge = connect(node);
+        try {
+            edge.write(0, ByteBuffer.allocate(512).put(0, (byte) 1), WriteFlag.NONE);
+        } finally {
+            daemon.graph().disconnect(edge);
+        }
+    }
+
+    private GaugeDataPointSnapshot gauge(String name) throws Exception {
+        return (GaugeDataPointSnapshot) new MonitorMetrics(server)
+                .collect().stream()
+                        .filter(it -> it.getMetadata().getName().equals("lockstep_replication_" + name))
+                        .findFirst()
+                        .orElseThrow()
+                        .getDataPoints()
+                        .getFirst();
+    }
+
+    private void assertReported(String state, String text) throws Exception {
+        await().untilAsserted(() -> {
+            var event = monitor.execute("query-recent-events", Json.object())
+                    .findParents("redundant")
+                    .getLast();
+            assertEquals(state + " false", event.path("state").asText() + " " + event.path("redundant"));
+        });
+        assertEquals(state, gauge("state").getLabels().get("state"));
+        assertEquals(0, gauge("redundant").getValue());
+        String failures = server.failures().toString();
+        assertTrue(failures.contains(text), failures);
+    }
+
+    @Test
+    void a_replica_that_hangs_is_reported_and_the_guest_continues() throws Exception {
+        addQuorum("disk");
+        addReplica(1);
+        link.add(Fault.hold());
+        write("top");
+        assertReported("failed", "no response within 1 s");
+        run("x-blockdev-change", "parent=top,child=children.1");
+        run("blockdev-del", "node-name=copy");
+        assertEquals(List.of(), server.failures());
+    }
+
+    @Test
+    @Slow
+    void an_idle_primary_detects_the_loss_of_its_replica() throws Exception {
+        addQuorum("disk");
+        addReplica(600);
+        link.add(Fault.error(Kind.GONE));
+        assertReported("failed", "the replica has failed");
+    }
+
+    @Test
+    void a_replica_that_was_removed_is_reported_after_its_return() throws Exception {
+        addQuorum("disk");
+        addReplica(600);
+        Gate guest = connect("top");
+        run("x-blockdev-change", "parent=top,child=children.1");
+        run("x-blockdev-change", "parent=top,node=copy");
+        assertReported("running", "may lack writes");
+        daemon.graph().disconnect(guest);
+    }
+
+    @Test
+    void a_secondary_is_reported_from_its_failure_until_it_has_a_replica(@TempDir Path directory) throws Exception {
+        String backing = "disk";
+        for (String name : List.of("hidden", "active")) {
+            try (FileDevice file = FileDevice.create(FileOptions.of(directory.resolve(name)), 0)) {
+                Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
+            }
+            run(
+                    "blockdev-add",
+                    "driver=qcow2,node-name=%s,file.driver=file,file.filename=%s,backing=%s"
+                            .formatted(name, directory.resolve(name), backing));
+            backing = name;
+        }
+        run("blockdev-add", "driver=replication,node-name=replica,mode=secondary,top-id=top,file=active");
+        addQuorum("replica");
+        run("xen-set-replication", "enable=on,primary=off");
+        assertEquals("secondary", gauge("mode").getLabels().get("mode"));
+        write("top");
+        var full = disk.add(Fault.error(Kind.NO_SPACE).on(Fault.Operation.WRITE));
+        assertThrows(BlockException.class, () -> write("disk"));
+        assertReported("failed", "has missed a write");
+
+        run("xen-set-replication", "enable=off,primary=off,failover=on");
+        assertReported("commit-failed", "repeat the failover");
+        full.remove();
+        run("xen-set-replication", "enable=off,primary=off,failover=on");
+        assertReported("committed", "has no replica");
+        assertEquals(64 << 10, gauge("commit_done_bytes").getValue());
+        assertEquals(64 << 10, gauge("commit_total_bytes").getValue());
+        addReplica(600);
+    }
+}
