@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.replication.Drive.Condition;
@@ -77,6 +78,7 @@ class SecondaryRestartTest {
     }
 
     @Test
+    @Slow
     void a_failover_survives_a_power_cut_at_every_step() throws BlockException {
         boolean wasCut = true;
         for (int steps = 0; wasCut; steps++) {
