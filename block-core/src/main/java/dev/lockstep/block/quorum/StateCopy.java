@@ -65,8 +65,15 @@ final class StateCopy extends Participant {
             StateRecord newest = null;
             boolean hasData = false;
             boolean hasMagic = false;
+BlockException unreadable = null;
             for (int slot = 0; slot < 2; slot++) {
-                ByteBuffer bytes = read(device, (long) slot * StateRecord.BYTES_MAX, StateRecord.BYTES_MAX);
+                ByteBuffer bytes;
+try {
+bytes = read(device, (long) slot * StateRecord.BYTES_MAX, StateRecord.BYTES_MAX);
+} catch (BlockException e) {
+unreadable = e;
+continue;
+}
                 hasData |= !Zeroes.fill(bytes);
                 hasMagic |= bytes.getLong(0) == StateRecord.MAGIC;
                 StateRecord found = StateRecord.decode(bytes);
@@ -75,7 +82,10 @@ final class StateCopy extends Participant {
                     nextSlot = 1 - slot;
                 }
             }
-            return new Contents(
+            if (newest == null && unreadable != null) {
+throw unreadable;
+}
+return new Contents(
                     newest, newest == null || !newest.inUse() ? null : readMarks(device, newest), hasData && !hasMagic);
         }
     }
@@ -131,13 +141,14 @@ final class StateCopy extends Participant {
     /// Durably writes a part of the bitmap, and the record unless that is empty.
     void write(ByteBuffer record, long bitmapOffset, ByteBuffer bitmap) throws BlockException {
         Gate gate = new Gate(Objects.requireNonNull(file));
-        gate.write((long) nextSlot * StateRecord.BYTES_MAX, record.duplicate(), WriteFlag.NONE);
+ByteBuffer pages = ByteBuffer.allocate(Math.ceilDiv(record.remaining(), Comparison.PAGE_BYTES) * Comparison.PAGE_BYTES).put(record.duplicate()).clear();
+        gate.write((long) nextSlot * StateRecord.BYTES_MAX, pages.duplicate(), WriteFlag.NONE);
         gate.write(BITMAP_AT + bitmapOffset, bitmap.duplicate(), WriteFlag.DURABLE);
         if (record.hasRemaining()) {
             // The second slot guards against damage to the first. It is not flushed, so the next store begins with it.
             int second = 1 - nextSlot;
             nextSlot = second;
-            gate.write((long) second * StateRecord.BYTES_MAX, record.duplicate(), WriteFlag.NONE);
+            gate.write((long) second * StateRecord.BYTES_MAX, pages.duplicate(), WriteFlag.NONE);
         }
     }
 

@@ -239,7 +239,8 @@ final class Upkeep {
                 targets = working;
                 return false;
             }
-            cursor = reader.repairStep(next.first(), next.end(), reader.usual, new AtomicLong());
+            Run pages = Comparison.wholePages(next);
+cursor = reader.repairStep(pages.first(), Math.min(pages.end(), ledger.size()), reader.usual, new AtomicLong());
         }
         passNanos += System.nanoTime() - began;
         return true;
