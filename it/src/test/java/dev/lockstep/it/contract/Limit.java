@@ -15,10 +15,16 @@ enum Limit {
 /// A quorum has no checksums.
 NO_VOTE("A quorum that does not vote has wrong data in a child", Clause.RIGHT_DATA, Clause.DECIDED),
 
-    /// The checksums of recent writes are not durable, so a damaged block looks like an unflushed write.
+    /// One child is outdated, and the other two disagree.
+TIE("A quorum's vote is tied", Clause.DECIDED),
+
+/// The checksums of recent writes are not durable, so a damaged block looks like an unflushed write.
     TWO_COPIES_CRASH("Both of two hosts crash soon after a write", Clause.RIGHT_DATA, Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
 
-    /// The primary continues alone, and cannot wait for a peer that may never return.
+    /// Only the mark shows where an unflushed write may have reached one copy and not the other.
+LOST_MARK("A write-intent bitmap loses a mark in a crash", Clause.DECIDED),
+
+/// The primary continues alone, and cannot wait for a peer that may never return.
     PEER_AWAY("The only good copy is away", Clause.NO_ERROR, Clause.REVERTIBLE),
 
     /// No other copy has the write, or can prove that it has.
@@ -55,16 +61,20 @@ NO_VOTE("A quorum that does not vote has wrong data in a child", Clause.RIGHT_DA
 
     private boolean covers(Cell cell) {
         boolean two = cell.kind().copies == 2;
-        boolean alone = two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER);
+        // Of two members that stop, the last one may already have continued alone.
+boolean alone = (two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER)) || (cell.has(Kind.MEMBERS_2) && cell.has(Operation.RESTART));
         boolean outdated = cell.has(Damage.OLDER, Damage.DROPPED_WRITE);
-        boolean data = cell.has(Part.DATA);
+        boolean interrupted = cell.stopsHost() || (cell.kind().isPair() && cell.has(Operation.REVERT));
+boolean data = cell.has(Part.DATA);
         return switch (this) {
             case NO_VOTE -> cell.has(Kind.QUORUM_FIFO) && data && (outdated || cell.has(Damage.ROT));
+case TIE -> cell.equals(new Cell(Kind.QUORUM_VOTE, Damage.OLDER, Part.DATA, Role.PRIMARY, Operation.RESYNC));
 case TWO_COPIES_CRASH -> two && data && cell.has(Operation.CRASH_OF_ALL) && (outdated || cell.has(Damage.ROT));
-            case PEER_AWAY -> alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
+            case LOST_MARK -> cell.kind().isPair() && cell.has(Part.BITMAP) && outdated && cell.has(Operation.CRASH_OF_ALL);
+case PEER_AWAY -> alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
             case ONLY_COPY -> PEER_AWAY.covers(cell) && cell.has(Damage.OLDER, Part.CHECKSUMS);
-            case NO_SPACE -> cell.has(Damage.NO_SPACE) && cell.stopsHost();
-            case NO_ARBITER -> cell.kind().isPair() && (cell.stopsHost() || cell.has(Operation.REVERT)) && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
+            case NO_SPACE -> cell.has(Damage.NO_SPACE) && interrupted;
+            case NO_ARBITER -> cell.kind().isPair() && interrupted && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
             case COLO_FAILOVER -> cell.has(Kind.PAIR_COLO) && data && cell.has(Damage.NO_SPACE, Damage.DELETED);
             case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && (cell.has(Operation.REVERT) || (cell.has(Kind.PAIR_COLO) && cell.has(Operation.READ) && cell.has(Part.JOURNAL)));
             case JOURNAL_TAIL -> cell.kind().hasMembers() && cell.has(Part.JOURNAL) && outdated && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);

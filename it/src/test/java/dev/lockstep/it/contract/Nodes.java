@@ -301,7 +301,8 @@ void disconnect() {
 
     /// Promotes the secondary to its checkpoint. The primary is down.
     void rollBack() throws Exception {
-        until("the loss of the primary", () -> node(1).status().state() != State.RUNNING);
+        disconnect();
+until("the loss of the primary", () -> node(1).status().state() != State.RUNNING);
         node(1).failover(FailoverTo.CHECKPOINT, false);
     }
 
@@ -323,7 +324,15 @@ void disconnect() {
         }
     }
 
-    /// Reverts as the cluster's service does, which first checks the primary's copy of the snapshot.
+    void awaitSnapshot(Nonce id) {
+until("the snapshot on every member", () -> copies().stream().allMatch(copy -> hasSnapshot(copy, id)));
+}
+
+private boolean hasSnapshot(int copy, Nonce id) {
+return nodes.containsKey(copy) && node(copy).snapshots().list().stream().anyMatch(it -> it.id().equals(id));
+}
+
+/// Reverts as the cluster's service does, which first checks the primary's copy of the snapshot.
     void revert(Nonce id) throws Exception {
         disconnect();
         ReplicaSnapshots primary = node(awaitPrimary()).snapshots();
@@ -335,7 +344,7 @@ void disconnect() {
 
     /// Reads a member's copy of a snapshot; empty if it reports that it cannot. The cluster then reads another one.
     Optional<byte[]> readSnapshot(int copy, Nonce id) {
-        if (!nodes.containsKey(copy) || node(copy).snapshots().list().stream().noneMatch(it -> it.id().equals(id))) {
+        if (!hasSnapshot(copy, id)) {
             return Optional.empty();
         }
         try (BlockDevice view = node(copy).snapshots().open(id)) {
@@ -357,7 +366,8 @@ void disconnect() {
     void repair() throws Exception {
         if (scan(offset -> VerifyRequest.of(offset, true)).stream().anyMatch(it -> it.differingBytes() > 0)) {
             judge.breach(Clause.DECIDED, "the repair needs --prefer");
-            int good = 1 - cell.victim();
+            // Where a bitmap lacks a mark, the client has seen the primary's version.
+int good = cell.has(Part.BITMAP) ? awaitPrimary() : 1 - cell.victim();
             String preferred = cell.kind().hasMembers() ? name(good) : node(good).status().roleLabel();
             List<VerifyStep> _ = scan(offset -> VerifyRequest.preferring(offset, preferred));
         }

@@ -8,7 +8,9 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
+import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
@@ -21,14 +23,14 @@ import java.util.List;
 import java.util.Objects;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
-import picocli.CommandLine.Option;
 
 /// A quorum of local files with its state beside each. A child is unplugged by removing the link to its directory.
 final class Quorum extends Redundancy {
     /// Where the write-intent bitmap begins in a state file.
     private static final long BITMAP_AT = 512 << 10;
 
-    private @Nullable Opened opened;
+    private final Graph graph = new Graph();
+private @Nullable Opened opened;
 
     Quorum(Cell cell, Path directory, Judge judge) {
         super(cell, directory, judge);
@@ -68,20 +70,28 @@ final class Quorum extends Redundancy {
 
     private void open() throws BlockException {
         List<Option> children = copies().stream()
-                .<Option>map(it -> Options.EMPTY.with("driver", "file").with("filename", link(it).resolve(IMAGE).toString()))
+                .<Option>map(this::child)
                 .toList();
         Options tree = Options.EMPTY.with("driver", "quorum").with("children", new Option.Items(children));
         tree = cell.has(Kind.QUORUM_VOTE)
                 ? tree.with("vote-threshold", "2").with("rewrite-corrupted", "on")
                 : tree.with("vote-threshold", "1").with("read-pattern", "fifo").with("resync", "on");
-        opened = Registry.ofCore().open(new Graph(), tree, Inherited.NOTHING);
+        opened = Registry.ofCore().open(graph, tree, Inherited.NOTHING);
     }
 
-    private QuorumDevice device() {
+    private Options child(int copy) {
+return Options.EMPTY.with("driver", "file").with("filename", link(copy).resolve(IMAGE).toString());
+}
+
+private QuorumDevice device() {
         return (QuorumDevice) Objects.requireNonNull(opened).root().bare();
     }
 
-    @Override
+    private ChildStatus status(int copy) {
+return device().status().stream().filter(it -> it.name().endsWith(name(copy) + "/" + IMAGE)).findFirst().orElseThrow();
+}
+
+@Override
     BlockDevice client() {
         return new Gate(device());
     }
@@ -109,12 +119,17 @@ final class Quorum extends Redundancy {
         int victim = cell.victim();
         until("all children in sync", () -> {
             if (!Files.exists(image(victim))) {
-                if (device().status().get(victim).problem() == null) {
+                if (status(victim).problem() == null) {
                     return false;
                 }
                 createImage(victim, device().size());
-            }
-            return device().status().stream().allMatch(it -> it.state().compareTo(ChildStatus.State.DAMAGED) <= 0);
+device().replace(status(victim).name(), QuorumEdge.beside(graph, Objects.requireNonNull(opened).root(), Registry.ofCore(), child(victim)), (_, _) -> {});
+}
+boolean isCurrent = device().status().stream().allMatch(it -> it.state().compareTo(ChildStatus.State.DAMAGED) <= 0);
+if (!isCurrent && judge.waives(Clause.DECIDED)) {
+repair();
+}
+return isCurrent;
         });
     }
 
@@ -133,8 +148,8 @@ final class Quorum extends Redundancy {
     void repair() throws BlockException {
         if (device().verify(true, null, (_, _) -> {}) > 0) {
             judge.breach(Clause.DECIDED, "the repair needs --prefer");
-            String good = device().status().getLast().name();
-            assertEquals(0, device().verify(true, cell.victim() == 0 ? good : device().status().getFirst().name(), (_, _) -> {}));
+            int good = cell.victim() == 0 ? copies().getLast() : 0;
+assertEquals(0, device().verify(true, status(good).name(), (_, _) -> {}));
         }
     }
 

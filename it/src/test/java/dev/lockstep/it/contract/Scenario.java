@@ -128,7 +128,8 @@ if (cell.has(Part.JOURNAL)) {
 injury.remember();
 }
         }
-        write(0, BLOCK, WriteFlag.DURABLE);
+        snapshots.keySet().forEach(id -> nodes().awaitSnapshot(id));
+write(0, BLOCK, WriteFlag.DURABLE);
         // Rot and read errors may hit a block that the snapshot or the checkpoint still shares with the disk.
         if (cell.has(Damage.OLDER, Damage.DROPPED_WRITE) || random.nextBoolean()) {
             write(DAMAGED, BLOCK, WriteFlag.DURABLE);
