@@ -139,7 +139,7 @@ class PairChecksumsTest {
         clearInterval = Duration.ofSeconds(2);
         startPair(SyncMode.NONE);
         write(PRIMARY, 0, 1);
-        eventually(() -> assertEquals(3, firstMark(SECONDARY)));
+        eventually(() -> assertEquals(3, firstMark(StateFile.checksumMarks(state(SECONDARY)))));
         write(PRIMARY, 2 * REGION_BYTES, 2);
         crashAll();
         rot(SECONDARY, 0, 9);
@@ -201,10 +201,12 @@ class PairChecksumsTest {
     @Test
     void a_change_after_a_crash_stays_once_the_node_has_served_it_alone() throws Exception {
         startPair(SyncMode.NONE);
+        eventually(() -> assertEquals(3, firstMark(StateFile.bitmap(state(PRIMARY)))));
         node(PRIMARY).goAlone();
         Objects.requireNonNull(nodes.remove(PRIMARY)).crash();
         rot(PRIMARY, 0, 2);
-        Files.setLastModifiedTime(disk(PRIMARY), FileTime.from(Instant.now().plusSeconds(5)));
+        // Unlike a real crash, this one has recorded the time of the image, so the marks are made older instead.
+        Files.setLastModifiedTime(StateFile.checksumMarks(state(PRIMARY)), FileTime.from(Instant.EPOCH));
 
         NodeOptions.Builder alone = options(PRIMARY).role(Role.PRIMARY).force(true);
         alone.peer(socket("absent"), socket("absent.monitor"));
@@ -320,9 +322,8 @@ class PairChecksumsTest {
         await().atMost(Duration.ofMinutes(1)).untilAsserted(assertion);
     }
 
-    private long firstMark(String host) throws IOException {
-        Path copy = Files.copy(
-                StateFile.checksumMarks(state(host)), directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
+    private long firstMark(Path bitmap) throws IOException {
+        Path copy = Files.copy(bitmap, directory.resolve("copy"), StandardCopyOption.REPLACE_EXISTING);
         try (WriteIntentFile marks = WriteIntentFile.open(copy, SIZE)) {
             return marks.nextMarked(0);
         }
