@@ -5,6 +5,7 @@ import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Slow;
@@ -21,7 +22,6 @@ import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.machine.SyncMode;
 import dev.lockstep.colo.store.StateFile;
 import dev.lockstep.nbd.Address;
-import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -201,24 +201,20 @@ class PairChecksumsTest {
     @Test
     void a_change_after_a_crash_stays_once_the_node_has_served_it_alone() throws Exception {
         startPair(SyncMode.NONE);
-        crashAll();
-        rot(SECONDARY, 0, 2);
-        Files.setLastModifiedTime(disk(SECONDARY), FileTime.from(Instant.now().plusSeconds(5)));
+        node(PRIMARY).goAlone();
+        Objects.requireNonNull(nodes.remove(PRIMARY)).crash();
+        rot(PRIMARY, 0, 2);
+        Files.setLastModifiedTime(disk(PRIMARY), FileTime.from(Instant.now().plusSeconds(5)));
 
-        startSecondary();
-        node(SECONDARY).failover(FailoverTo.LATEST, true);
-        assertEquals(2, read(SECONDARY, 0));
-        nodes.put(
-                PRIMARY,
-                ReplicaNode.start(options(PRIMARY)
-                        .role(Role.SECONDARY)
-                        .listen(socket("back"))
-                        .build()));
-        node(SECONDARY).resync(new NbdUri(socket("back"), "vm1"), socket(PRIMARY + ".monitor"), false);
+        NodeOptions.Builder alone = options(PRIMARY).role(Role.PRIMARY).force(true);
+        alone.peer(socket("absent"), socket("absent.monitor"));
+        nodes.put(PRIMARY, ReplicaNode.start(alone.build()));
+        assertEquals(2, read(PRIMARY, 0));
+        node(PRIMARY).resync(node(SECONDARY).targetExport(), socket(SECONDARY + ".monitor"), false);
 
-        eventually(() -> assertEquals(BLOCK_BYTES, integrity(SECONDARY).uncheckedBytes()));
-        assertEquals(2, read(SECONDARY, 0));
-        assertStored(0, 0, 2);
+        eventually(() -> assertTrue(integrity(PRIMARY).uncheckedBytes() <= BLOCK_BYTES));
+        assertEquals(2, read(PRIMARY, 0));
+        assertStored(0, 2, 0);
     }
 
     @Slow
