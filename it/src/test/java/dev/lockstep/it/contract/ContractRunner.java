@@ -4,13 +4,16 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.it.MemoryEtcd;
+import dev.lockstep.it.contract.Cell.Kind;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
+import java.util.EnumMap;
 import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.PriorityQueue;
 import java.util.Queue;
@@ -45,16 +48,16 @@ final class ContractRunner {
         System.exit(passed ? 0 : 1);
     }
 
-    /// Returns the cells whose names contain a match of `lockstep.cells`, or a seeded sample of `lockstep.sample`.
+    /// Returns the cells whose names contain a match of `lockstep.cells`, or else a seeded sample of each kind.
     private static List<Cell> select() {
         String wanted = System.getProperty("lockstep.cells", "");
         Pattern pattern = Pattern.compile(wanted);
         List<Cell> cells = Cell.all();
         Collections.shuffle(cells, Seeds.scrambled(Seeds.get()));
-        return cells.stream()
-                .filter(cell -> pattern.matcher(cell.toString()).find())
-                .limit(Rounds.of("lockstep.sample", wanted.isEmpty() && !Rounds.isSoak() ? 48 : cells.size()))
-                .toList();
+        int perKind = Rounds.of("lockstep.sample", wanted.isEmpty() && !Rounds.isSoak() ? 2 : cells.size());
+Map<Kind, Integer> counts = new EnumMap<>(Kind.class);
+cells.removeIf(cell -> !pattern.matcher(cell.toString()).find() || counts.merge(cell.kind(), 1, Integer::sum) > perKind);
+return cells;
     }
 
     /// Runs a row, and continues on a new disk after a failure.
