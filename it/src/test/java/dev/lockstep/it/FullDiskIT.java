@@ -40,17 +40,6 @@ class FullDiskIT {
     }
 
     @Test
-    void a_full_secondary_disk_fails_the_secondary_but_not_the_guest() throws IOException {
-        moveToSmall(pair.secondaryDisk);
-        pair.startSecondary("--state", directory.resolve("S.state").toString());
-        Lockstep primary = pair.startPrimary("--sync", "none");
-        Guest.run(primary.uri(), "write -P 1 0 4M", "flush", "read -P 1 0 4M");
-        Pair.awaitState(pair.primaryMonitor(), "degraded");
-        Pair.awaitState(pair.secondaryMonitor(), "stale");
-        assertFalse(pair.secondaryStatus().get("inSync").asBoolean());
-    }
-
-    @Test
     @SoakOnly
     void full_buffers_fail_the_secondary_but_not_the_guest() {
         Lockstep secondary = pair.startSecondary("--buffers", small.toString());

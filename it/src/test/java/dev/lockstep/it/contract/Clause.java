@@ -8,6 +8,8 @@ enum Clause {
 RIGHT_SNAPSHOT,
 /// The disk does not return to its checkpoint by itself.
 NO_ROLLBACK,
+/// An unflushed write survives if a good copy keeps its power.
+UNFLUSHED_WRITE,
 /// No request of a client fails.
     NO_ERROR,
     /// The disk is served without an operator's help.

@@ -35,7 +35,7 @@ final class ContractRunner {
         List<Cell> cells = select();
         boolean passed = !cells.isEmpty();
         try (MemoryEtcd etcd = new MemoryEtcd();
-                ExecutorService threads = Executors.newFixedThreadPool(Integer.getInteger("lockstep.cellThreads", 16))) {
+                ExecutorService threads = Executors.newFixedThreadPool(Integer.getInteger("lockstep.cellThreads", 12))) {
             List<Future<Boolean>> results = new ArrayList<>();
             for (List<Cell> row : cells.stream().collect(Collectors.groupingBy(Cell::row, LinkedHashMap::new, Collectors.toList())).values()) {
                 String prefix = arguments[0] + "/row%03d".formatted(results.size());

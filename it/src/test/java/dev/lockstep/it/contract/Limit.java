@@ -22,7 +22,7 @@ TIE("A quorum's vote is tied", Clause.DECIDED),
     TWO_COPIES_CRASH("Both of two hosts crash soon after a write", Clause.RIGHT_DATA, Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
 
     /// Only the mark shows where an unflushed write may have reached one copy and not the other.
-LOST_MARK("A write-intent bitmap loses a mark in a crash", Clause.DECIDED),
+LOST_MARK("A write-intent bitmap loses a mark in a crash", Clause.DECIDED, Clause.UNFLUSHED_WRITE),
 
 /// The primary continues alone, and cannot wait for a peer that may never return.
     PEER_AWAY("The only good copy is away", Clause.NO_ERROR, Clause.REVERTIBLE),
@@ -70,7 +70,7 @@ boolean data = cell.has(Part.DATA);
             case NO_VOTE -> cell.has(Kind.QUORUM_FIFO) && data && (outdated || cell.has(Damage.ROT));
 case TIE -> cell.equals(new Cell(Kind.QUORUM_VOTE, Damage.OLDER, Part.DATA, Role.PRIMARY, Operation.RESYNC));
 case TWO_COPIES_CRASH -> two && data && cell.has(Operation.CRASH_OF_ALL) && (outdated || cell.has(Damage.ROT));
-            case LOST_MARK -> cell.kind().isPair() && cell.has(Part.BITMAP) && outdated && cell.has(Operation.CRASH_OF_ALL);
+            case LOST_MARK -> cell.kind().isPair() && cell.has(Part.BITMAP) && cell.has(Role.PRIMARY) && (outdated || cell.has(Kind.PAIR_COLO)) && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
 case PEER_AWAY -> alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
             case ONLY_COPY -> PEER_AWAY.covers(cell) && cell.has(Damage.OLDER, Part.CHECKSUMS);
             case NO_SPACE -> cell.has(Damage.NO_SPACE) && interrupted;

@@ -55,7 +55,8 @@ final class Nodes extends Redundancy {
     private final String volume;
     private final Map<Integer, ReplicaNode> nodes = new TreeMap<>();
     private final Set<Nonce> snapshots = new HashSet<>();
-    private @Nullable RemoteDevice client;
+    private final Set<Nonce> deleted = new HashSet<>();
+private @Nullable RemoteDevice client;
     private int clientHost;
     private int attempts;
 
@@ -318,14 +319,22 @@ until("the loss of the primary", () -> node(1).status().state() != State.RUNNING
         return id;
     }
 
-    private void retainSnapshots() {
+    void deleteSnapshot(Nonce id) {
+snapshots.remove(id);
+deleted.add(id);
+retainSnapshots();
+}
+
+private void retainSnapshots() {
         if (!snapshots.isEmpty()) {
-            nodes.values().forEach(node -> node.snapshots().retain(Set.copyOf(snapshots), Set.of()));
+            nodes.values().forEach(node -> node.snapshots().retain(Set.copyOf(snapshots), Set.copyOf(deleted)));
         }
     }
 
-    void awaitSnapshot(Nonce id) {
-until("the snapshot on every member", () -> copies().stream().allMatch(copy -> hasSnapshot(copy, id)));
+    /// Waits until every member has a snapshot, and has stopped deleting the files of others.
+void awaitSnapshot(Nonce id) {
+Set<String> ids = deleted.stream().map(Nonce::toString).collect(Collectors.toSet());
+until("the snapshot on every member", () -> copies().stream().allMatch(copy -> hasSnapshot(copy, id) && !node(copy).snapshots().isReclaiming(ids)));
 }
 
 private boolean hasSnapshot(int copy, Nonce id) {

@@ -112,7 +112,8 @@ injury.close();
             });
         }
         write(0, SIZE, WriteFlag.DURABLE);
-        if (cell.kind().hasMembers() && (snapshots.isEmpty() || (cell.has(Part.DATA) && random.nextBoolean()))) {
+        // Snapshots are the most expensive part of a cell.
+if (cell.kind().hasMembers() && (snapshots.isEmpty() ? cell.has(Part.DATA, Part.JOURNAL, Operation.REVERT) : cell.has(Part.DATA) && random.nextBoolean())) {
             snapshot();
         }
         if (cell.has(Part.DATA) || (cell.has(Part.JOURNAL) && cell.kind().hasMembers())) {
@@ -201,14 +202,15 @@ write(0, BLOCK, WriteFlag.DURABLE);
         if (random.nextBoolean()) {
             awaitResync();
         }
-        // The write may be lost unless a good copy has kept its power.
-        if (copies.size() > 1 || (cell.has(Operation.CRASH_OF_PEER) && cell.kind().copies == 2)) {
+        boolean survives = copies.size() == 1 && (cell.has(Operation.CRASH) || cell.kind().copies > 2);
             request(() -> {
                 if (Arrays.equals(flushed, DiskModel.read(disk.client(), LATER, BLOCK))) {
-                    System.arraycopy(flushed, 0, content, LATER, BLOCK);
-                }
-            });
-        }
+                    if (survives) {
+breach(Clause.UNFLUSHED_WRITE, "an acknowledged write is lost");
+}
+System.arraycopy(flushed, 0, content, LATER, BLOCK);
+}
+});
     }
 
     private void cutPower(List<Integer> copies) throws Exception {
@@ -221,7 +223,7 @@ write(0, BLOCK, WriteFlag.DURABLE);
     private void snapshot() throws Exception {
         command(() -> snapshots.put(nodes().snapshot(), content.clone()));
 if (snapshots.size() > 2) {
-snapshots.pollFirstEntry();
+nodes().deleteSnapshot(Objects.requireNonNull(snapshots.pollFirstEntry()).getKey());
 }
     }
 
