@@ -118,7 +118,7 @@ public final class Daemon implements Closeable {
         BitmapActions bitmaps = new BitmapActions(names);
         List.of(
                         nodes.commands(),
-                        new GraphCommands(names, nodes).commands(),
+                        new GraphCommands(names, nodes, replication::trackQuorums).commands(),
                         snapshots.commands(),
                         new TransactionCommands(
                                         graph,

@@ -75,7 +75,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         try {
             try (OpenImage opened = open()) {
                 Gate file = opened.connect(false);
-                if (file.size() > 0 && path() != null) {
+                if (path() != null || new Option.Text("host_device").equals(holder().find("driver"))) {
                     UncommittedWrites.requireNone(file);
                 }
                 image.write(new OpenFiles(file, name, isResizable(), inherited));

@@ -25,11 +25,13 @@ import dev.lockstep.qmp.QmpServer;
 import io.prometheus.metrics.model.snapshots.GaugeSnapshot.GaugeDataPointSnapshot;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -70,7 +72,11 @@ class ReplicationHealthTest {
         run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=link,timeout=" + timeoutSeconds);
         run("xen-set-replication", "enable=on,primary=on");
         run("x-blockdev-change", "parent=top,node=copy");
-        assertEquals(List.of(), server.failures());
+        awaitRedundancy();
+    }
+
+    private void awaitRedundancy() throws Exception {
+        await().untilAsserted(() -> assertEquals(List.of(), server.failures()));
         assertEquals(1, gauge("redundant").getValue());
     }
 
@@ -81,7 +87,7 @@ class ReplicationHealthTest {
     private void write(String node) throws BlockException {
         Gate edge = connect(node);
         try {
-            edge.write(0, ByteBuffer.allocate(512).put(0, (byte) 1), WriteFlag.NONE);
+            edge.write(0, ByteBuffer.allocate(512).put(0, (byte) 1), Set.of(WriteFlag.FUA));
         } finally {
             daemon.graph().disconnect(edge);
         }
@@ -106,8 +112,7 @@ class ReplicationHealthTest {
         });
         assertEquals(state, gauge("state").getLabels().get("state"));
         assertEquals(0, gauge("redundant").getValue());
-        String failures = server.failures().toString();
-        assertTrue(failures.contains(text), failures);
+        await().until(() -> server.failures().toString(), failures -> failures.contains(text));
     }
 
     @Test
@@ -135,11 +140,38 @@ class ReplicationHealthTest {
     void a_replica_that_was_removed_is_reported_after_its_return() throws Exception {
         addQuorum("disk");
         addReplica(600);
-        Gate guest = connect("top");
         run("x-blockdev-change", "parent=top,child=children.1");
+        assertReported("running", "was removed");
         run("x-blockdev-change", "parent=top,node=copy");
-        assertReported("running", "may lack writes");
-        daemon.graph().disconnect(guest);
+        awaitRedundancy();
+        run("x-blockdev-change", "parent=top,child=children.1");
+        write("top");
+        run("x-blockdev-change", "parent=top,node=copy");
+        assertReported("running", "differs");
+    }
+
+    @Test
+    void a_replica_that_missed_a_write_before_the_start_is_reported_until_it_is_equal() throws Exception {
+        addQuorum("disk");
+        write("top");
+        run("blockdev-add", "driver=replication,node-name=copy,mode=primary,file=link");
+        run("xen-set-replication", "enable=on,primary=on");
+        run("x-blockdev-change", "parent=top,node=copy");
+        assertReported("running", "differs");
+        write("top");
+        awaitRedundancy();
+    }
+
+    @Test
+    void a_stop_and_a_start_do_not_hide_a_missed_write() throws Exception {
+        addQuorum("disk");
+        addReplica(600);
+        var full = link.add(Fault.error(Kind.NO_SPACE));
+        write("top");
+        full.remove();
+        run("xen-set-replication", "enable=off,primary=on");
+        run("xen-set-replication", "enable=on,primary=on");
+        assertReported("running", "differs");
     }
 
     @Test
@@ -160,12 +192,18 @@ class ReplicationHealthTest {
         run("xen-set-replication", "enable=on,primary=off");
         assertEquals("secondary", gauge("mode").getLabels().get("mode"));
         write("top");
+        write("link");
         var full = disk.add(Fault.error(Kind.NO_SPACE).on(Fault.Operation.WRITE));
         assertThrows(BlockException.class, () -> write("disk"));
         assertReported("failed", "has missed a write");
 
         run("xen-set-replication", "enable=off,primary=off,failover=on");
         assertReported("commit-failed", "repeat the failover");
+        Path copy = Files.copy(directory.resolve("active"), directory.resolve("copy"));
+        run("blockdev-add", "driver=file,node-name=used,filename=" + copy);
+        run("blockdev-create", "job-id=create,options.driver=qcow2,options.file=used,options.size=512");
+        String jobs = await().until(() -> server.list("query-jobs").toString(), all -> all.contains("concluded"));
+        assertTrue(jobs.contains("the only copy"), jobs);
         full.remove();
         run("xen-set-replication", "enable=off,primary=off,failover=on");
         assertReported("committed", "has no replica");

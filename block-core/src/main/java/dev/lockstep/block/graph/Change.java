@@ -153,6 +153,20 @@ public final class Change extends Graph.Drain {
         steps.push(() -> redirect(moved, after, before));
     }
 
+    /// Redirects one edge, as [#replace(Node, Node)] does with all edges of a node.
+    ///
+    /// @hidden
+    public void move(Gate edge, Node after) throws BlockException {
+        Node before = Objects.requireNonNull(graph.target(edge));
+        replace(
+                before,
+                after,
+                graph.uses().of(before).stream()
+                        .map(EdgeInfo::gate)
+                        .filter(other -> !other.equals(edge))
+                        .toList());
+    }
+
     /// Makes a root edge a child edge of `parent`.
     ///
     /// @throws BlockException if that would create a cycle

@@ -9,14 +9,18 @@ import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.quorum.QuorumDevice;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.Objects;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
 
-/// A primary's link to its replica. It detects a replica that fails, hangs or is removed. Thread-safe.
+/// A primary's link to its replica. It detects a replica that fails, hangs, differs or is removed. Thread-safe.
 ///
 /// Nothing is forwarded after the first failure, so the replica stays crash-consistent.
 final class Primary implements Role {
@@ -32,9 +36,19 @@ final class Primary implements Role {
     private final Gate replica;
     private final AbandonableCalls calls = new AbandonableCalls();
     private final CountDownLatch closed = new CountDownLatch(1);
-    private final Queue<Drain> drains = new ConcurrentLinkedQueue<>();
+    private final Queue<CountDownLatch> drains = new ConcurrentLinkedQueue<>();
 
-    private record Drain(CountDownLatch end, boolean hadParent) {}
+    /// Guards changes of the three fields below.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    private @Nullable Attachment attachment;
+    private volatile @Nullable ReplicaCheck check;
+
+    /// The attachment during which the replica was found equal to the guest's disk.
+    private volatile @Nullable Attachment verified;
+
+    /// The edge through which a quorum writes to the replica. A replica that is added again has a new one.
+    private record Attachment(Node quorum, Gate edge) {}
 
     Primary(Graph graph, Node node, ReplicationDevice device) {
         this.graph = graph;
@@ -43,16 +57,111 @@ final class Primary implements Role {
         replica = device.file();
     }
 
-    static boolean hasParent(Graph graph, Node node) {
-        return graph.nodes().stream()
-                .flatMap(parent -> parent.children().values().stream())
-                .anyMatch(edge -> node.equals(graph.target(edge)));
+    private @Nullable Attachment findAttachment() {
+        for (Node parent : graph.nodes()) {
+            for (Gate edge : parent.children().values()) {
+                Node child = graph.target(edge);
+                if (parent.bare() instanceof QuorumDevice
+                        && edge.isWriteOnly()
+                        && child != null
+                        && graph.isAbove(child, node)) {
+                    return new Attachment(parent, edge);
+                }
+            }
+        }
+        return null;
+    }
+
+    boolean isRunning() {
+        return device.stage() == Stage.RUNNING && closed.getCount() > 0;
+    }
+
+    /// Whether the replica has all writes of its quorum.
+    boolean isInSync() {
+        Attachment now = findAttachment();
+        return isRunning() && now != null && now.equals(verified);
+    }
+
+    /// Reports a replica that has left its quorum, and begins to check one that has joined.
+    void trackQuorum() {
+        lock.lock();
+        try {
+            Attachment now = findAttachment();
+            if (!isRunning() || Objects.equals(now, attachment)) {
+                return;
+            }
+            cancelCheck();
+            attachment = now;
+            if (now == null) {
+                device.move(
+                        Stage.RUNNING,
+                        Stage.RUNNING,
+                        "the replica was removed from its quorum, so it may lack writes. " + REMEDY);
+            } else {
+                ReplicaCheck next = new ReplicaCheck(graph, now.quorum(), replica, this);
+                check = next;
+                Thread.ofVirtual().name("replica-check").start(next);
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void cancelCheck() {
+        lock.lock();
+        try {
+            ReplicaCheck running = check;
+            if (running != null) {
+                running.cancel();
+            }
+            attachment = null;
+            verified = null;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Ends the check, so that it has no edge when the graph closes. The replica still receives writes.
+    void endCheck(Duration timeout) {
+        ReplicaCheck last = check;
+        if (last != null) {
+            last.cancel();
+            last.await(timeout);
+        }
+    }
+
+    void awaitCheck(Duration timeout) {
+        ReplicaCheck last = check;
+        if (last != null) {
+            last.await(timeout);
+        }
+    }
+
+    /// Publishes the result of a check, unless it was cancelled.
+    ///
+    /// @param problem null if the disks are equal
+    void reportCheck(ReplicaCheck source, @Nullable String problem) {
+        lock.lock();
+        try {
+            if (attachment == null || !source.equals(check)) {
+                return;
+            }
+            if (problem == null) {
+                verified = attachment;
+                device.reportInSync();
+            } else {
+                device.move(Stage.RUNNING, Stage.RUNNING, problem + ". " + REMEDY);
+            }
+        } finally {
+            lock.unlock();
+        }
     }
 
     void start() {
         if (device.stage() == Stage.NEW) {
             Thread.ofVirtual().name("replica-probe").start(this::probe);
         }
+        cancelCheck();
         device.enter(Stage.RUNNING, null);
     }
 
@@ -101,7 +210,11 @@ final class Primary implements Role {
     /// Detects the loss of the replica while the guest is idle.
     private void probe() {
         while (!await(closed, PROBE_INTERVAL)) {
-            if (drains.isEmpty() && replica.inFlight() == 0) {
+            if (!drains.isEmpty()) {
+                continue;
+            }
+            trackQuorum();
+            if (replica.inFlight() == 0) {
                 forward(() -> replica.read(0, ByteBuffer.allocate((int) Math.min(Units.SECTOR_BYTES, replica.size()))));
             }
         }
@@ -109,10 +222,10 @@ final class Primary implements Role {
 
     /// A replica that hangs must not block a graph change, such as its own removal.
     void beginDrain() {
-        Drain drain = new Drain(new CountDownLatch(1), hasParent(graph, node));
+        CountDownLatch drain = new CountDownLatch(1);
         drains.add(drain);
         Thread.startVirtualThread(() -> {
-            if (!await(drain.end(), DRAIN_TIMEOUT) && replica.inFlight() > 0) {
+            if (!await(drain, DRAIN_TIMEOUT) && replica.inFlight() > 0) {
                 fail(new BlockException(
                         Kind.TIMEOUT,
                         "no response within %d s during a graph change".formatted(DRAIN_TIMEOUT.toSeconds())));
@@ -121,25 +234,19 @@ final class Primary implements Role {
     }
 
     void endDrain() {
-        Drain drain = drains.poll();
-        if (drain == null) {
-            return;
-        }
-        drain.end().countDown();
-        if (drain.hadParent() && !hasParent(graph, node)) {
-            device.move(
-                    Stage.RUNNING,
-                    Stage.RUNNING,
-                    "the replica was removed from its quorum, so it may lack writes. " + REMEDY);
+        CountDownLatch drain = drains.poll();
+        if (drain != null) {
+            drain.countDown();
         }
     }
 
     @Override
     public void close() {
         closed.countDown();
+        cancelCheck();
     }
 
-    private static boolean await(CountDownLatch latch, Duration timeout) {
+    static boolean await(CountDownLatch latch, Duration timeout) {
         try {
             return latch.await(timeout.toNanos(), TimeUnit.NANOSECONDS);
         } catch (InterruptedException _) {

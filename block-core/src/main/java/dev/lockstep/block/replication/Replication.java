@@ -26,6 +26,9 @@ public final class Replication implements AutoCloseable {
     /// How long a step waits for requests in flight before it fails without a change.
     static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(10);
 
+    /// How long a command waits for the check of a replica, which then continues in the background.
+    private static final Duration CHECK_TIMEOUT = Duration.ofSeconds(2);
+
     private static final Logger LOG = LoggerFactory.getLogger(Replication.class);
 
     private final Graph graph;
@@ -116,7 +119,11 @@ public final class Replication implements AutoCloseable {
         if (status.error() != null) {
             LOG.warn("node '{}': {}", status.node(), status.error());
         } else if (status.stage() == Stage.RUNNING || status.isRedundant()) {
-            LOG.info("node '{}' is {}", status.node(), status.stage().label());
+            LOG.info(
+                    "node '{}' is {}{}",
+                    status.node(),
+                    status.stage().label(),
+                    status.isRedundant() ? " and redundant" : "");
         } else {
             LOG.warn(
                     "node '{}': {} is {}, and the disk has no replica",
@@ -146,26 +153,46 @@ public final class Replication implements AutoCloseable {
     /// @param force whether to empty active and hidden disks that may have the only copy of some data
     public void start(Mode mode, boolean force) throws BlockException {
         runExclusively(() -> {
-            List<Disk> disks = disks(stage -> !stage.isPromoted());
             List<Disk> promoted = disks(Stage::isPromoted);
+            boolean demotes = mode == Mode.SECONDARY
+                    && promoted.stream().allMatch(disk -> disk.secondary().canDemote());
+            List<Disk> disks = disks(stage -> demotes || !stage.isPromoted());
             if (mode == Mode.SECONDARY && disks.isEmpty() && !promoted.isEmpty()) {
                 throw promoted.getFirst()
                         .invalid("cannot start replication: the node has failed over, and serves the surviving guest."
-                                + " To make it a secondary again, wait for the commit, and then open it with new"
-                                + " active and hidden disks");
+                                + " To make it a secondary again, wait for the commit, restart the daemon, and"
+                                + " start replication before a guest writes");
             }
             for (Disk disk : disks) {
                 checkStart(disk, mode);
             }
-            for (Disk disk : disks) {
-                if (disk.device().role() instanceof Primary primary) {
-                    primary.start();
-                }
-            }
             if (mode == Mode.SECONDARY) {
                 reset(disks, Stage.RUNNING, force);
+            } else {
+                primaries().forEach(Primary::start);
+                trackQuorums();
             }
         });
+    }
+
+    /// Checks the replicas that have joined a quorum, and reports those that have left one. Each primary also does
+    /// that periodically.
+    ///
+    /// @hidden
+    public void trackQuorums() {
+        primaries().forEach(Primary::trackQuorum);
+        long deadline = System.nanoTime() + CHECK_TIMEOUT.toNanos();
+        primaries().forEach(primary -> primary.awaitCheck(Duration.ofNanos(deadline - System.nanoTime())));
+    }
+
+    private List<Primary> primaries() {
+        List<Primary> found = new ArrayList<>();
+        for (Disk disk : disks(_ -> true)) {
+            if (disk.device().role() instanceof Primary primary) {
+                found.add(primary);
+            }
+        }
+        return found;
     }
 
     private void checkStart(Disk disk, Mode mode) throws BlockException {
@@ -211,6 +238,7 @@ public final class Replication implements AutoCloseable {
             });
             disks.forEach(disk -> disk.device().enter(next, null));
         });
+        each(disks, Secondary::updateReserve);
     }
 
     private static void checkEmptying(Disk disk, String operation) throws BlockException {
@@ -301,11 +329,14 @@ public final class Replication implements AutoCloseable {
         if (!unstarted.isEmpty() && disks(stage -> stage != Stage.NEW).isEmpty()) {
             throw unstarted.getFirst().cannot("fail over");
         }
-        List<Disk> disks = secondaries(stage -> !stage.isPromoted() && stage != Stage.NEW);
+        List<Disk> disks = secondaries(stage -> !stage.isPromoted() && (force || stage != Stage.NEW));
         List<Disk> retried = secondaries(Stage.COMMIT_FAILED::equals);
         change(disks, change -> {
             for (Disk disk : disks) {
                 if (disk.stage() == Stage.NO_CHECKPOINT || (disk.stage() == Stage.UNKNOWN && !force)) {
+                    throw disk.cannot("fail over");
+                }
+                if (disk.stage() == Stage.NEW && !disk.secondary().isUnused()) {
                     throw disk.cannot("fail over");
                 }
             }
@@ -324,7 +355,7 @@ public final class Replication implements AutoCloseable {
     /// No disk is promoted until all of them would keep their checkpoints through a power cut.
     private void storeFailover(List<Disk> disks) throws BlockException {
         try {
-            each(disks, secondary -> secondary.images().hidden().flush());
+            each(disks, Secondary::flushCheckpoint);
             if (disks.size() > 1) {
                 each(disks, secondary -> secondary.store(Stage.FAILED));
             }
@@ -343,9 +374,10 @@ public final class Replication implements AutoCloseable {
         }
     }
 
-    /// Cancels running commits. They continue when their nodes are opened again.
+    /// Cancels running checks and commits. The commits continue when their nodes are opened again.
     @Override
     public void close() {
+        primaries().forEach(primary -> primary.endCheck(CHECK_TIMEOUT));
         secondaries(Stage::isPromoted).forEach(disk -> disk.secondary().cancelCommit());
     }
 

@@ -40,6 +40,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
     private final AtomicReference<State> state =
             new AtomicReference<>(new State(Stage.NEW, "replication has not been started"));
 
+    private volatile boolean wasWritten;
     private volatile @Nullable Role role;
     private volatile Consumer<State> listener = _ -> {};
 
@@ -114,6 +115,19 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         }
     }
 
+    /// Clears the error of a running primary. The listener is called in any case, because the disk is now redundant.
+    void reportInSync() {
+        State next = new State(Stage.RUNNING, null);
+        if (next.equals(state.updateAndGet(now -> now.stage() == Stage.RUNNING ? next : now))) {
+            listener.accept(next);
+        }
+    }
+
+    /// Whether the guest has written since the node was opened.
+    boolean wasWritten() {
+        return wasWritten;
+    }
+
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
         checkReadable("read", offset, target.remaining());
@@ -164,7 +178,7 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return isReadable() && child.writeNow(offset, source);
+        return wasWritten && isReadable() && child.writeNow(offset, source);
     }
 
     @Override
@@ -205,10 +219,15 @@ public final class ReplicationDevice extends FilterDevice implements Drainable, 
         if (mode == Mode.PRIMARY) {
             throw refused(operation, offset, length, "a primary's replication node is write-only");
         }
-        checkWritable(operation, offset, length);
+        checkServed(operation, offset, length);
     }
 
     private void checkWritable(String operation, long offset, long length) throws BlockException {
+        checkServed(operation, offset, length);
+        wasWritten = true;
+    }
+
+    private void checkServed(String operation, long offset, long length) throws BlockException {
         if (!isReadable() && !stage().isStarted()) {
             String cause = stage() == Stage.NEW ? null : state().error();
             throw refused(operation, offset, length, cause == null ? "replication is not running" : cause);

@@ -36,7 +36,7 @@ public record ReplicationStatus(
     static ReplicationStatus of(Graph graph, Node node, ReplicationDevice device, ReplicationDevice.State state) {
         boolean redundant = state.error() == null
                 && (state.stage() == Stage.RUNNING
-                        ? device.mode() == Mode.SECONDARY || Primary.hasParent(graph, node)
+                        ? !(device.role() instanceof Primary primary) || primary.isInSync()
                         : state.stage().isPromoted() && hasNewReplica(graph, node));
         LiveJob commit = device.role() instanceof Secondary secondary ? secondary.commitJob() : null;
         return new ReplicationStatus(
@@ -54,8 +54,8 @@ public record ReplicationStatus(
         List<Node> nodes = graph.nodes();
         return nodes.stream()
                 .filter(node -> node.bare() instanceof ReplicationDevice device
-                        && device.mode() == Mode.PRIMARY
-                        && device.state().equals(new ReplicationDevice.State(Stage.RUNNING, null)))
+                        && device.role() instanceof Primary primary
+                        && primary.isInSync())
                 .anyMatch(replica ->
                         nodes.stream().anyMatch(top -> graph.isAbove(top, replica) && graph.isAbove(top, promoted)));
     }

@@ -3,13 +3,17 @@ package dev.lockstep.block.replication;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.file.Flusher;
+import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Change;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.job.JobTerms;
 import dev.lockstep.block.job.LiveJob;
 import dev.lockstep.block.job.LiveListener;
 import dev.lockstep.block.replication.SecondaryDisk.Route;
+import java.util.List;
+import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -30,6 +34,7 @@ final class Secondary implements Role, LiveListener {
     private final Consumer<String> onFailure;
     private final AtomicInteger writesInFlight = new AtomicInteger();
     private final AtomicLong serial = new AtomicLong();
+    private final SpaceReserve reserve = new SpaceReserve();
 
     /// Whether a failure must be stored as soon as no write is in flight.
     private final AtomicBoolean failurePending = new AtomicBoolean();
@@ -49,6 +54,9 @@ final class Secondary implements Role, LiveListener {
     private volatile @Nullable Node guard;
     private volatile @Nullable LiveJob commit;
 
+    /// Keeps the active disk open if it was already committed when the node opened, for another start.
+    private volatile @Nullable Gate spare;
+
     /// @param onFailure receives the cause when a write or flush of the primary has failed
     Secondary(Graph graph, Node node, ReplicationDevice device, Consumer<String> onFailure) {
         this.graph = graph;
@@ -62,7 +70,47 @@ final class Secondary implements Role, LiveListener {
     }
 
     SecondaryDisk images() throws BlockException {
-        return new SecondaryDisk(graph, node);
+        Gate edge = spare;
+        return new SecondaryDisk(graph, Objects.requireNonNull(graph.target(edge == null ? file() : edge)));
+    }
+
+    private Gate file() {
+        return Objects.requireNonNull(node.children().get("file"));
+    }
+
+    /// Whether a node that has failed over may start again: its commit was complete, and no guest has continued on it.
+    boolean canDemote() {
+        return spare != null && !device.wasWritten();
+    }
+
+    /// Moves the guest to the target disk without a job, if the images have nothing to commit.
+    private boolean skipCommit(SecondaryDisk images) {
+        try {
+            images.check();
+            if (!images.isEmpty()) {
+                return false;
+            }
+            Gate edge = graph.connect(images.activeNode(), "node '%s'".formatted(node), Access.shared(true));
+            spare = edge;
+            try (Change change = graph.change(Replication.DRAIN_TIMEOUT, images.disk())) {
+                // After a crash of the process, the images may be empty only in the page cache.
+                images.empty();
+                change.replace(images.activeNode(), images.disk(), List.of(edge));
+                change.commit();
+            }
+            return true;
+        } catch (BlockException e) {
+            LOG.debug("node '{}' repeats its commit: {}", node, e.getMessage());
+            return false;
+        }
+    }
+
+    private void releaseSpare() {
+        Gate edge = spare;
+        spare = null;
+        if (edge != null) {
+            graph.disconnect(edge);
+        }
     }
 
     /// Enters the stored stage, and continues an unfinished commit. The node is in [Stage#NEW].
@@ -78,7 +126,13 @@ final class Secondary implements Role, LiveListener {
             }
         }
         switch (stored) {
-            case COMMITTING -> commit();
+            case COMMITTING -> {
+                if (skipCommit(images)) {
+                    device.enter(Stage.COMMITTED, null);
+                } else {
+                    commit();
+                }
+            }
             case NO_CHECKPOINT -> loseCheckpoint("the secondary was not shut down cleanly");
             case FAILED -> device.enter(stored, failureText("replication failed before the restart"));
             case SUSPENDED ->
@@ -118,7 +172,8 @@ final class Secondary implements Role, LiveListener {
             }
             return Stage.UNKNOWN;
         }
-        boolean hiddenIsNeeded = hidden != null && hidden.stage() == Stage.COMMITTING;
+        boolean hiddenIsNeeded =
+                hidden == null ? !StageRecord.fitsIn(images.hidden()) : hidden.stage() == Stage.COMMITTING;
         return StageRecord.hasWrites(images.active()) || (hiddenIsNeeded && StageRecord.hasWrites(images.hidden()))
                 ? Stage.UNKNOWN
                 : Stage.NEW;
@@ -148,6 +203,9 @@ final class Secondary implements Role, LiveListener {
 
     /// Changes the way in which the primary reaches the target disk.
     void route(Change change, Route route) throws BlockException {
+        if (images().disk().equals(graph.target(file()))) {
+            change.move(file(), images().activeNode());
+        }
         Node before = guard;
         change.orElse(() -> guard = before);
         guard = images().route(change, route, this);
@@ -220,10 +278,25 @@ final class Secondary implements Role, LiveListener {
                         + " If the primary is lost, start replication and fail over, to boot from the target disk");
     }
 
+    /// Holds the space that [#flushCheckpoint] needs, as long as the node runs.
+    void updateReserve() throws BlockException {
+        if (isRunning()) {
+            reserve.acquire(images().hiddenNode());
+        } else {
+            reserve.release();
+        }
+    }
+
+    /// Makes the checkpoint durable. The primary's writes have ended.
+    void flushCheckpoint() throws BlockException {
+        reserve.release();
+        images().hidden().flush();
+    }
+
     /// Makes the checkpoint durable, and then stores a stage that relies on it.
     private void seal(Stage stage) {
         try {
-            images().hidden().flush();
+            flushCheckpoint();
             store(stage);
         } catch (BlockException e) {
             LOG.warn("node '{}': cannot store the checkpoint, so a restart may lose it: {}", node, e.getMessage());
@@ -232,6 +305,7 @@ final class Secondary implements Role, LiveListener {
 
     /// Starts the commit in the background. The failover is stored, and the primary is fenced.
     void commit() {
+        releaseSpare();
         commit = null;
         device.enter(Stage.COMMITTING, null);
         try {
@@ -301,6 +375,8 @@ final class Secondary implements Role, LiveListener {
         if (stage.isStarted() && writesInFlight.get() == 0) {
             seal(stage == Stage.RUNNING ? Stage.SUSPENDED : stage);
         }
+        reserve.release();
+        releaseSpare();
         Node last = guard;
         if (last != null && graph.nodes().contains(last)) {
             // The filter closes with this edge, or with the last export that uses it.

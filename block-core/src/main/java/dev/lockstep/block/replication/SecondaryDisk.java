@@ -70,12 +70,12 @@ final class SecondaryDisk {
     private final @Nullable Node snapshot;
     private final @Nullable Node saving;
 
-    /// Finds the images and filters below a node.
+    /// Finds the images and filters from the active disk down.
     ///
     /// @throws BlockException if an image is missing
-    SecondaryDisk(Graph graph, Node replication) throws BlockException {
+    SecondaryDisk(Graph graph, Node active) throws BlockException {
         this.graph = graph;
-        active = child(replication, FILE);
+        this.active = active;
         Node below = child(active, BACKING);
         if (below.driver().equals(SNAPSHOT)) {
             snapshot = below;
@@ -108,6 +108,14 @@ final class SecondaryDisk {
     /// Returns the secondary disk, which the primary writes to.
     Node disk() {
         return disk;
+    }
+
+    Node activeNode() {
+        return active;
+    }
+
+    Node hiddenNode() {
+        return hidden;
     }
 
     BlockDevice active() {

@@ -77,9 +77,9 @@ record StageRecord(Stage stage, boolean isActive, long serial, long session, int
         return (int) crc.getValue();
     }
 
-    /// Whether an overlay has writes of its own. Without a record, zeroes count as preallocation.
+    /// Whether an overlay has writes of its own. In a qcow2 image without a record, zeroes count as preallocation.
     static boolean hasWrites(BlockDevice image) throws BlockException {
-        boolean countsZeroes = read(image) != null;
+        boolean countsZeroes = read(image) != null || !fitsIn(image);
         long at = 0;
         while (at < image.size()) {
             for (Extent extent : image.extents(at, image.size() - at)) {

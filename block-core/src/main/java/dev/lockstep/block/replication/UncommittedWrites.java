@@ -14,7 +14,7 @@ public final class UncommittedWrites {
 
     /// Fails if a file is such a disk.
     public static void requireNone(Gate file) throws BlockException {
-        if (areIn(file)) {
+        if (file.size() > 0 && areIn(file)) {
             throw new BlockException(
                     Kind.DENIED,
                     ("cannot overwrite %s: it has the only copy of data that a COLO failover has not committed. Start"

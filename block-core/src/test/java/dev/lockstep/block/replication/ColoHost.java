@@ -18,6 +18,7 @@ import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Preallocation;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.qcow2.layout.CompressionType;
+import dev.lockstep.block.qed.QedCreator;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -47,6 +48,7 @@ final class ColoHost {
 
     final Graph graph = new Graph();
     Replication replication = new Replication(graph, graph::node);
+    String format = "qcow2";
     String targetName = "secondary.raw";
 
     void openSecondary(int disks) throws BlockException {
@@ -55,17 +57,25 @@ final class ColoHost {
             Node target = add("disk" + disk, targetName, faults.getLast());
             for (String name : List.of("active" + disk, "hidden" + disk)) {
                 if (!drives.containsKey(name)) {
-                    Qcow2Creator.create(new Gate(drive(name, 0)), null, OVERLAY);
+                    createOverlay(new Gate(drive(name, 0)));
                 }
                 add(name, "", drive(name, 0));
             }
             replication.recover(open(
                     disk,
-                    "driver=replication,node-name=replica#,mode=secondary,top-id=top#,file.driver=qcow2,"
-                            + "file.file=active#,file.backing.driver=qcow2,file.backing.file=hidden#,"
+                    "driver=replication,node-name=replica#,mode=secondary,top-id=top#,file.driver=" + format
+                            + ",file.file=active#,file.backing.driver=" + format + ",file.backing.file=hidden#,"
                             + "file.backing.backing=disk#"));
             openGuest(disk, "children.0=replica#");
             targets.add(graph.connect(target, "primary", Access.shared(false)));
+        }
+    }
+
+    private void createOverlay(Gate file) throws BlockException {
+        if (format.equals("qed")) {
+            QedCreator.create(file, new dev.lockstep.block.qed.CreateOptions(SIZE, 4096, 2, null, null));
+        } else {
+            Qcow2Creator.create(file, null, OVERLAY);
         }
     }
 

@@ -191,7 +191,7 @@ class ReplicationHistoryTest {
                 case 20 -> restartSecondary();
                 case 21, 22 -> {
                     if (promoted) {
-                        attempt("start", () -> secondary.replication.start(Mode.SECONDARY, true));
+                        startSurvivor(true);
                         attempt("stop", () -> secondary.replication.stop(false, true));
                     } else {
                         resynchronise();
@@ -215,6 +215,18 @@ class ReplicationHistoryTest {
             } catch (BlockException _) {
                 steps.add(step + " fails");
                 return false;
+            }
+        }
+
+        /// Only a start after a complete commit may end the promotion, which another failover then restores.
+        private void startSurvivor(boolean force) throws BlockException {
+            boolean committed = secondary.stages().stream().allMatch(Stage.COMMITTED::equals);
+            if (committed && (faulty || secondary.power.get() < Integer.MAX_VALUE || !holds.isEmpty())) {
+                return;
+            }
+            if (attempt("start", () -> secondary.replication.start(Mode.SECONDARY, force))) {
+                assertTrue(committed);
+                secondary.replication.stop(true);
             }
         }
 
@@ -335,7 +347,7 @@ class ReplicationHistoryTest {
             List<Stage> stages = secondary.stages();
             steps.add("restart " + stages);
             if (promoted) {
-                attempt("start", () -> secondary.replication.start(Mode.SECONDARY));
+                startSurvivor(false);
                 ofSecondary.check("the restarted survivor", secondary.guests);
                 assertFalse(attempt("old primary", () -> write(secondary.targets, 0, -1, true)));
             } else if (stages.stream().anyMatch(Stage::isPromoted)) {

@@ -11,7 +11,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.Host;
 import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -31,12 +33,15 @@ import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.replication.ReplicationDevice.Mode;
+import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Random;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.BeforeEach;
@@ -129,6 +134,10 @@ class ReplicationTest {
         random.nextBytes(bytes);
         memory.write(0, ByteBuffer.wrap(bytes), WriteFlag.NONE);
         graph.add(new Node("disk", "memory", "", disk, Map.of()));
+        createOverlays();
+    }
+
+    private void createOverlays() throws BlockException {
         for (String name : new String[] {"active", "hidden"}) {
             FileOptions path = FileOptions.of(directory.resolve(name));
             try (FileDevice file = FileDevice.create(path, 0)) {
@@ -287,6 +296,52 @@ class ReplicationTest {
         replication.start(Mode.SECONDARY);
         primary.write(1, ByteBuffer.wrap(new byte[] {4}), WriteFlag.NONE);
         assertEquals(3, DiskModel.read(guest, 1, 1)[0]);
+    }
+
+    @Test
+    @NeedsRoot
+    void a_failover_succeeds_when_the_before_images_have_filled_their_file_system() throws Exception {
+        Host.run("mount", "-t", "tmpfs", "-o", "size=2m", "lockstep-test", directory.toString());
+        try {
+            createOverlays();
+            Gate guest = start();
+            byte[] checkpoint = DiskModel.read(guest, 0, SIZE);
+            primary.write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+            assertKind(Kind.NO_SPACE, () -> primary.write(0, ByteBuffer.allocate(USED), WriteFlag.NONE));
+            assertThrows(IOException.class, () -> Files.write(directory.resolve("filler"), new byte[USED]));
+            replication.stop(true);
+            await().until(this::isDirectlyOnDisk);
+            assertArrayEquals(checkpoint, DiskModel.read(memory, 0, SIZE));
+        } finally {
+            Host.run("umount", "--lazy", directory.toString());
+        }
+    }
+
+    @Test
+    void writes_during_the_check_of_a_replica_are_not_a_difference() throws Exception {
+        MemoryDevice own = new MemoryDevice(SIZE);
+        own.write(0, ByteBuffer.wrap(DiskModel.read(memory, 0, SIZE)), WriteFlag.NONE);
+        graph.add(new Node("own", "memory", "", own, Map.of()));
+        Node _ = add("driver=replication", "node-name=copy", "mode=primary", "file=disk");
+        Node _ = add(
+                "driver=quorum",
+                "node-name=top",
+                "vote-threshold=1",
+                "read-pattern=fifo",
+                "children.0=own",
+                "children.1=copy");
+        var held = disk.add(Fault.hold().on(Operation.READ));
+        var start = new FutureTask<>(() -> {
+            replication.start(Mode.PRIMARY);
+            return true;
+        });
+        Thread.startVirtualThread(start);
+        await().until(() -> held.hits() > 0);
+        connect("top").write(0, ByteBuffer.allocate(512), WriteFlag.NONE);
+        held.remove();
+        assertTrue(start.get());
+        assertNull(replication.problem());
+        await().until(() -> ReplicationStatus.ofAll(graph).getFirst().isRedundant());
     }
 
     @Test

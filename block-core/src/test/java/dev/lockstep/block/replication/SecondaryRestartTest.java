@@ -194,6 +194,40 @@ class SecondaryRestartTest {
     }
 
     @Test
+    void a_committed_survivor_becomes_a_secondary_again_unless_its_guest_has_continued() throws BlockException {
+        assertFailoverKeepsTheGuestsView(false);
+        restart();
+        write(host.guests.getFirst(), UNUSED);
+        assertEquals(1, DiskModel.read(host.targets.getFirst(), UNUSED, 1)[0]);
+        assertThrows(BlockException.class, () -> host.replication.start(Mode.SECONDARY));
+        restart();
+        host.replication.start(Mode.SECONDARY);
+        write(host.targets.getFirst(), OF_PRIMARY);
+        write(host.guests.getLast(), UNUSED);
+        assertEquals(0, DiskModel.read(host.targets.getLast(), UNUSED, 1)[0]);
+        assertFailoverKeepsTheGuestsView(false);
+        restart();
+    }
+
+    @Test
+    void a_hidden_disk_that_stores_no_stage_keeps_its_checkpoint() throws BlockException {
+        host = new ColoHost();
+        host.format = "qed";
+        host.openSecondary(2);
+        host.replication.start(Mode.SECONDARY);
+        for (Gate target : host.targets) {
+            write(target, OF_GUEST);
+        }
+        host.replication.checkpoint();
+        write(host.targets.getFirst(), OF_PRIMARY);
+        shutDownBeforeTheCommitEnds();
+        host.openSecondary(2);
+        assertNothingEmptiesTheDisks();
+        assertFailoverKeepsTheGuestsView(true);
+        assertEquals(1, DiskModel.read(host.guests.getLast(), OF_GUEST, 1)[0]);
+    }
+
+    @Test
     void only_committed_images_may_be_created_again() throws BlockException {
         shutDownBeforeTheCommitEnds();
         for (String image : List.of("active", "hidden")) {

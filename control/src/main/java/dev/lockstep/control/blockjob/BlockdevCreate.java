@@ -14,6 +14,7 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.qcow2.create.Preallocation;
+import dev.lockstep.block.replication.UncommittedWrites;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.job.ImageWork;
@@ -318,6 +319,7 @@ public final class BlockdevCreate {
         Gate file = connect(reference);
         Gate data = null;
         try {
+            UncommittedWrites.requireNone(file);
             data = asked.dataFile() == null ? null : connect(asked.dataFile());
             Options all = data == null
                     ? options

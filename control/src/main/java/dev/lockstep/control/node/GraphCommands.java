@@ -27,6 +27,7 @@ public final class GraphCommands {
     private final Names names;
     private final Graph graph;
     private final NodeCommands nodes;
+    private final Runnable onChildChange;
 
     /// Arguments of `x-blockdev-change`.
     record ChildChange(
@@ -42,7 +43,8 @@ public final class GraphCommands {
             @Argument(value = "Whether to omit each node's backing images.", otherwise = "false")
             boolean flat) {}
 
-    public GraphCommands(Names names, NodeCommands nodes) {
+    public GraphCommands(Names names, NodeCommands nodes, Runnable onChildChange) {
+        this.onChildChange = onChildChange;
         this.names = names;
         this.graph = names.graph();
         this.nodes = nodes;
@@ -94,6 +96,7 @@ public final class GraphCommands {
         } else if (asked.child() != null) {
             remove(parent, quorum, asked.child());
         }
+        onChildChange.run();
     }
 
     private void add(Node parent, QuorumDevice quorum, Node node) throws BlockException {

@@ -59,6 +59,11 @@ public final class ReplicationCommands {
         replication.recover(node);
     }
 
+    /// Called after a quorum has gained or lost a child.
+    public void trackQuorums() {
+        replication.trackQuorums();
+    }
+
     public List<Command<?>> commands() {
         return List.of(
                 Command.action(
@@ -107,7 +112,9 @@ public final class ReplicationCommands {
                         .put(
                                 "error",
                                 Objects.requireNonNullElse(
-                                        status.error(), "the disk has no replica; add a secondary to its quorum")))
+                                        status.error(),
+                                        "the disk has no replica that is known to be in sync; add a secondary to its quorum,"
+                                                + " and wait until the disks have been compared")))
                 .toList();
     }
 
