@@ -10,4 +10,11 @@ public interface Abortable {
 
     /// Fails the requests that wait for a disconnected peer. After a reconnect, requests wait again.
     default void stopWaiting() {}
+
+    /// Returns how often a lost connection has been replaced. The peer may have other data after that.
+    ///
+    /// @hidden
+    default long reconnections() {
+        return 0;
+    }
 }

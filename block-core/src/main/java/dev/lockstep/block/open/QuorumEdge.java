@@ -188,17 +188,27 @@ public final class QuorumEdge implements ChildSource {
 
     /// A job may have put another node behind the edge.
     private Place place() {
-        Node node = node();
-        while (node != null) {
-            Gate below = node.children().getOrDefault("file", node.children().get("image"));
-            if (below == null) {
-                lastPlace = new Place(
-                        node.filename().isEmpty() ? node.device().description() : node.filename(),
-                        LOCAL_DRIVERS.contains(node.driver()));
-            }
-            node = below == null ? null : graph().target(below);
+        Node node = storage(node());
+        if (node != null) {
+            lastPlace = new Place(
+                    node.filename().isEmpty() ? node.device().description() : node.filename(),
+                    LOCAL_DRIVERS.contains(node.driver()));
         }
         return lastPlace;
+    }
+
+    /// Returns the node below all formats and filters.
+    private @Nullable Node storage(@Nullable Node node) {
+        Gate below = node == null
+                ? null
+                : node.children().getOrDefault("file", node.children().get("image"));
+        return below == null ? node : storage(graph().target(below));
+    }
+
+    @Override
+    public @Nullable Abortable remote() {
+        Node node = storage(node());
+        return node != null && node.bare() instanceof Abortable remote ? remote : null;
     }
 
     private static Place placeOf(Edge.Target target, String role) {

@@ -14,9 +14,13 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// Sends requests to the children of a quorum, and reports and records their failures. Thread-safe.
 final class ChildIo {
+    private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
+
     /// The buffers of calls that may outlive their requests.
     static final BufferPool BUFFERS = new BufferPool();
 
@@ -60,7 +64,7 @@ final class ChildIo {
     /// Runs a request, whose failures are reported for a range.
     Ballot<Voter> hold(
             List<Voter> asked, int enough, Operation operation, long offset, long length, Ballot.Call<Voter> call) {
-        Ballot<Voter> ballot = Ballot.hold(asked, enough, isRedundant() ? settings.ioTimeout() : null, call);
+        Ballot<Voter> ballot = hold(asked, enough, call);
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);
             if (failure != null && !ballot.wasSkipped(index)) {
@@ -68,6 +72,28 @@ final class ChildIo {
             }
         }
         return ballot;
+    }
+
+    /// Waits for at least as many children as the quorum needs to stay at its threshold.
+    private Ballot<Voter> hold(List<Voter> asked, int enough, Ballot.Call<Voter> call) {
+        int needed = settings.threshold();
+        for (Voter other : ledger.voters()) {
+            needed -= other.isOnline() && !asked.contains(other) ? 1 : 0;
+        }
+        return Ballot.hold(asked, Math.max(enough, needed), isRedundant() ? settings.ioTimeout() : null, call);
+    }
+
+    /// Records that a child is not the image that the quorum has written.
+    void distrust(Voter voter, boolean isBlank) {
+        ledger.mark(() -> {
+            voter.missed.add(0, ledger.size());
+            voter.damaged.clear();
+            voter.isChanged = !isBlank;
+        });
+        LOG.warn(
+                "quorum child {} is new, or another program has modified it; it has no vote until it is in sync",
+                voter);
+        onFault.run();
     }
 
     void report(Voter voter, Operation operation, BlockException failure, long offset, long length) {
@@ -180,17 +206,16 @@ final class ChildIo {
     /// Returns the extents of each child; null for one that has failed. A failure is no fault, but a time-out is.
     List<@Nullable List<Extent>> extents(List<Voter> asked, int enough, long offset, long length, boolean firstOnly) {
         var answers = new AtomicReferenceArray<List<Extent>>(asked.size());
-        Ballot<Voter> ballot = Ballot.hold(
+        Ballot<Voter> ballot = hold(
                 asked,
                 enough,
-                isRedundant() ? settings.ioTimeout() : null,
                 (index, voter) -> answers.set(
                         index,
                         ExtentLimit.run(firstOnly, () -> voter.awaitGate().extents(offset, length))));
         List<@Nullable List<Extent>> found = new ArrayList<>();
         for (int index = 0; index < asked.size(); index++) {
             BlockException failure = ballot.failure(index);
-            found.add(failure == null ? answers.get(index) : null);
+            found.add(failure == null && !asked.get(index).hasReconnected() ? answers.get(index) : null);
             if (failure != null
                     && !ballot.wasSkipped(index)
                     && !asked.get(index).isOnline()) {

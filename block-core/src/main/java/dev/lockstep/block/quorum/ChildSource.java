@@ -1,6 +1,7 @@
 package dev.lockstep.block.quorum;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.graph.Abortable;
 import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
@@ -22,6 +23,11 @@ public interface ChildSource {
     ///
     /// @return false if its format may still write to the file
     boolean close() throws BlockException;
+
+    /// Returns the remote device that holds the open child, or null.
+    default @Nullable Abortable remote() {
+        return null;
+    }
 
     /// Takes the place of a child that has been closed.
     default void succeed(ChildSource previous) {}

@@ -9,7 +9,6 @@ import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.quorum.QuorumEvent.Operation;
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -22,7 +21,6 @@ import org.slf4j.LoggerFactory;
 /// Opens, recognises, adds, removes and closes the children of a quorum. Thread-safe.
 final class Membership {
     private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
-    private static final int SAMPLE_BYTES = 4096;
 
     private final ChildIo io;
     private final Ledger ledger;
@@ -68,8 +66,8 @@ final class Membership {
         ledger.setChildren(children);
         Recovery recovery = new Recovery(
                 io, arrivals.stream().filter(it -> !it.voter().isWriteOnly()).toList());
-        recovery.run();
-        admit(arrivals, !recovery.hasResolvedSplitBrain());
+        SampleCheck.Evidence evidence = recovery.run();
+        admit(arrivals, !recovery.hasResolvedSplitBrain(), evidence);
 
         boolean isSafe =
                 ledger.voters().stream().anyMatch(it -> it.isOnline() && (it.copy != null || store.named != null))
@@ -86,7 +84,8 @@ final class Membership {
     }
 
     /// Puts the children online that are open and belong here, and stores the state. No request may be in flight.
-    private void admit(List<Arrival> arrivals, boolean checksOrigin) throws BlockException {
+    private void admit(List<Arrival> arrivals, boolean checksOrigin, SampleCheck.Evidence evidence)
+            throws BlockException {
         List<Voter> firstCopies = new ArrayList<>();
         List<Voter> unproven = new ArrayList<>();
         List<Voter> admitted = new ArrayList<>();
@@ -104,10 +103,8 @@ final class Membership {
                 continue;
             }
             if (!voter.image.matches(arrival.image())) {
-                distrust(voter, arrival.isBlank());
-            } else if (voter.image.modified().isEmpty()
-                    && (store.last().sequence() > 0
-                            || arrivals.size() < ledger.all().size())) {
+                io.distrust(voter, arrival.isBlank());
+            } else if (voter.image.modified().isEmpty() || evidence == SampleCheck.Evidence.NONE) {
                 unproven.add(voter);
             }
             if (arrival.size() < ledger.size()) {
@@ -123,10 +120,8 @@ final class Membership {
                             ? arrival.copy()
                             : null);
         }
-        for (Arrival arrival : arrivals) {
-            if (unproven.contains(arrival.voter()) && differsInSamples(arrival.voter(), unproven)) {
-                distrust(arrival.voter(), arrival.isBlank());
-            }
+        if (settings.keepsState() || evidence != SampleCheck.Evidence.NONE) {
+            new SampleCheck(io, unproven, evidence).run();
         }
         ledger.voters().stream()
                 .filter(it -> !it.isAttached)
@@ -178,43 +173,6 @@ final class Membership {
                 ? null
                 : io.invalid("%s may have writes that the other children lack; restart the server with all children"
                         .formatted(voter));
-    }
-
-    private void distrust(Voter voter, boolean isBlank) {
-        ledger.mark(() -> {
-            voter.missed.add(0, ledger.size());
-            voter.damaged.clear();
-            voter.isChanged = !isBlank;
-        });
-        LOG.warn(
-                "quorum child {} is new, or another program has modified it; it has no vote until it is in sync",
-                voter);
-    }
-
-    /// Whether a child without a modification time to check lacks a recent write, as an empty or older image does.
-    private boolean differsInSamples(Voter voter, List<Voter> unproven) {
-        for (long offset : ledger.samples().stream()
-                .distinct()
-                .filter(it -> it < ledger.size())
-                .toList()) {
-            int length = (int) Math.min(SAMPLE_BYTES, ledger.size() - offset);
-            List<Voter> current = ledger.plainVoters(offset, offset + length);
-            List<Voter> others =
-                    current.stream().filter(it -> !it.equals(voter)).toList();
-            List<Voter> proven =
-                    others.stream().filter(it -> !unproven.contains(it)).toList();
-            if (current.contains(voter) && (!proven.isEmpty() || others.size() > 1)) {
-                try (Readings reference = Readings.read(io, proven.isEmpty() ? others : proven, 0, offset, length);
-                        Readings own = Readings.read(io, List.of(voter), 0, offset, length)) {
-                    ByteBuffer expected = reference.unanimous(length);
-                    ByteBuffer found = own.unanimous(length);
-                    if (expected != null && found != null && !expected.equals(found)) {
-                        return true;
-                    }
-                }
-            }
-        }
-        return false;
     }
 
     private void setCopy(Voter voter, @Nullable StateCopy next) {
@@ -284,7 +242,7 @@ final class Membership {
             if (obstacle != null) {
                 throw obstacle;
             }
-            admit(List.of(arrival), false);
+            admit(List.of(arrival), false, SampleCheck.Evidence.COMPLETE);
         } catch (BlockException e) {
             detach(arrival.voter(), e);
             throw e;
@@ -384,14 +342,23 @@ final class Membership {
                 : ledger.heldOnlyBy(voter, RangeSet.of(0, ledger.size()));
     }
 
-    /// Records the images that jobs have put behind the gates. The caller holds no range lock.
-    void followRedirections() throws BlockException {
+    /// Follows the children that a job has redirected, and checks those that have reconnected.
+    /// The caller holds no range lock.
+    void followChildren() throws BlockException {
         for (Voter voter : ledger.all()) {
             if (voter.isRedirected()) {
                 try (var _ = io.lockAll()) {
                     follow(voter);
                 } catch (IOException e) {
                     throw Participant.asBlockException(e);
+                }
+            } else if (voter.hasReconnected()) {
+                try (var _ = io.lockAll()) {
+                    List<Voter> returned = ledger.voters().stream()
+                            .filter(Voter::hasReconnected)
+                            .toList();
+                    returned.forEach(it -> it.use(it.child()));
+                    new SampleCheck(io, returned, SampleCheck.Evidence.COMPLETE).run();
                 }
             }
         }

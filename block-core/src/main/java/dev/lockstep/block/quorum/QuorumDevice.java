@@ -60,7 +60,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
         io = new ChildIo(name, settings, listener, decorator);
         ledger = io.ledger;
         membership = new Membership(io);
-        reader = new QuorumReader(io);
+        reader = new QuorumReader(io, membership);
         cachedWrites = new CachedWrites(io);
         sizes = new QuorumSize(io);
         upkeep = new Upkeep(io, membership, reader);
@@ -175,7 +175,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
     }
 
     private Voter find(String name) throws BlockException {
-        membership.followRedirections();
+        membership.followChildren();
         return ledger.all().stream()
                 .filter(it -> it.isCalled(name))
                 .findFirst()
@@ -196,8 +196,8 @@ public final class QuorumDevice implements BlockDevice, Resizable {
             throw io.invalid("a child can be preferred only in a repair");
         }
         var policy = new Comparison.Policy(repairs, _ -> repairs, preferred == null ? null : find(preferred));
-        membership.followRedirections();
-        upkeep.restoreChildren(repairs);
+        membership.followChildren();
+        upkeep.restoreChildren(_ -> repairs);
         AtomicLong undecided = new AtomicLong();
         PageCache.bypassing(() -> undecided.set(reader.repairAll(RangeSet.of(0, size()), policy, progress)));
         io.store.refresh();
@@ -214,7 +214,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
             throw io.invalid("another child is being replaced; wait for that to end");
         }
         try {
-            upkeep.restoreChildren(false);
+            upkeep.restoreChildren(_ -> false);
             new Replacement(io, membership, reader, progress).run(find(child), next);
         } finally {
             isReplacing.set(false);
@@ -257,13 +257,12 @@ public final class QuorumDevice implements BlockDevice, Resizable {
 
     @Override
     public void read(long offset, ByteBuffer target) throws BlockException {
-        membership.followRedirections();
         reader.read(offset, target);
     }
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
-        membership.followRedirections();
+        membership.followChildren();
         int length = source.remaining();
         try (var _ = io.locks.exclusive(offset, length)) {
             // A child's call may outlive this one, and a guest may change its buffer between two children.
@@ -284,7 +283,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
     /// Ignores `FAST`: a child that declined would no longer match the others.
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
-        membership.followRedirections();
+        membership.followChildren();
         Set<WriteFlag> all = WriteFlag.without(flags, WriteFlag.FAST);
         try (var _ = io.locks.exclusive(offset, length)) {
             boolean _ = io.change(
@@ -302,7 +301,7 @@ public final class QuorumDevice implements BlockDevice, Resizable {
 
     @Override
     public void flush() throws BlockException {
-        membership.followRedirections();
+        membership.followChildren();
         io.flush();
     }
 

@@ -29,13 +29,15 @@ final class QuorumReader {
     private static final int RESYNC_BYTES_MIN = 64 << 10;
 
     private final ChildIo io;
+    private final Membership membership;
     private final Ledger ledger;
     private final QuorumSettings settings;
 
     /// The policy of reads and of the background resync.
     final Comparison.Policy usual;
 
-    QuorumReader(ChildIo io) {
+    QuorumReader(ChildIo io, Membership membership) {
+        this.membership = membership;
         this.io = io;
         ledger = io.ledger;
         settings = io.settings;
@@ -90,6 +92,13 @@ final class QuorumReader {
     }
 
     void read(long offset, ByteBuffer target) throws BlockException {
+        read(offset, target, ledger.all().size());
+    }
+
+    /// @param retries how often the read is repeated after a child has reconnected during it
+    private void read(long offset, ByteBuffer target, int retries) throws BlockException {
+        long reconnections = reconnections();
+        membership.followChildren();
         int length = target.remaining();
         try {
             if (settings.votes() || !readFirst(offset, target.slice())) {
@@ -99,9 +108,17 @@ final class QuorumReader {
             }
             target.position(target.limit());
         } catch (BlockException e) {
+            if (retries > 0 && reconnections() != reconnections) {
+                read(offset, target, retries - 1);
+                return;
+            }
             io.listener.accept(new QuorumEvent.Failure(io.name, offset, length));
             throw e;
         }
+    }
+
+    private long reconnections() {
+        return ledger.voters().stream().mapToLong(Voter::reconnections).sum();
     }
 
     /// Reads from the first child that is current and does not fail. Returns false if the range needs a vote.
@@ -194,6 +211,7 @@ final class QuorumReader {
     ///
     /// @param undecided receives the number of bytes that nothing decides
     long repairStep(long offset, long end, Comparison.Policy policy, AtomicLong undecided) throws BlockException {
+        membership.followChildren();
         long zeroes = io.zeroBytes(online(), offset, Math.min(ZERO_STEP_BYTES, end - offset));
         long step = Math.min(end - offset, Math.max(zeroes, STEP_BYTES));
         try (var _ = io.locks.exclusive(offset, step)) {

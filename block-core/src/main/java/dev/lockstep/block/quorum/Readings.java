@@ -15,6 +15,7 @@ final class Readings implements AutoCloseable {
 
     private final List<Voter> asked;
     private final List<ByteBuffer> buffers;
+    private final List<Voter> unchecked;
 
     /// Null if the children have reported zeroes, and were not read.
     private final @Nullable Ballot<Voter> ballot;
@@ -23,6 +24,7 @@ final class Readings implements AutoCloseable {
         this.asked = asked;
         this.buffers = buffers;
         this.ballot = ballot;
+        unchecked = asked.stream().filter(Voter::hasReconnected).toList();
     }
 
     /// @param enough how many children must answer before the others can time out
@@ -52,7 +54,7 @@ final class Readings implements AutoCloseable {
     @Nullable
     ByteBuffer of(Voter voter, long at, long length) {
         int index = asked.indexOf(voter);
-        if (index < 0 || failure(voter) != null) {
+        if (index < 0 || unchecked.contains(voter) || failure(voter) != null) {
             return null;
         }
         return ballot == null ? ZEROES : buffers.get(index).slice((int) at, (int) length);

@@ -50,7 +50,7 @@ final class Recovery {
     }
 
     /// Gives each child the image and the ranges that are recorded for it, and sets the size.
-    void run() throws BlockException {
+    SampleCheck.Evidence run() throws BlockException {
         List<StateRecord> records = files.stream()
                 .flatMap(it -> Stream.ofNullable(it.record()))
                 .sorted(Comparator.comparingLong(StateRecord::sequence).reversed())
@@ -58,13 +58,13 @@ final class Recovery {
         if (records.isEmpty()) {
             open.forEach(it -> it.voter().image = it.image());
             ledger.setSize(commonSize(open));
-            return;
+            return SampleCheck.Evidence.NONE;
         }
         StateRecord record = choose(records);
         assignEntries(record);
         List<Arrival> known =
                 open.stream().filter(it -> it.voter().image.matches(it.image())).toList();
-        if (known.isEmpty() && open.size() == arrivals.size()) {
+        if (known.isEmpty() && (open.size() == arrivals.size() || open.stream().allMatch(Recovery::hasRecordedTime))) {
             adoptAll();
         } else {
             ledger.setSize(size(record, known));
@@ -85,6 +85,31 @@ final class Recovery {
                 ledger.mark(() -> voter.missed.add(0, ledger.size()));
             }
         }
+        return evidence();
+    }
+
+    /// Whether a child has the modification time of the recorded image, as a faithful copy of that has.
+    private static boolean hasRecordedTime(Arrival child) {
+        return !child.image().modified().isEmpty()
+                && child.image().modified().equals(child.voter().image.modified());
+    }
+
+    /// Finds out whether a majority could have stored a newer record in files that are all unreachable.
+    private SampleCheck.Evidence evidence() throws BlockException {
+        List<Voter> unseen = arrivals.stream()
+                .filter(it -> it.voter().copy != null && it.state().record() == null)
+                .map(Arrival::voter)
+                .toList();
+        if (!io.settings.isMajorityOf(arrivals.size())
+                || unseen.size() < io.store.requiredCopies(io.store.copies().size())) {
+            return SampleCheck.Evidence.COMPLETE;
+        }
+        if (!io.settings.votes() && !unseen.isEmpty()) {
+            throw io.invalid(("only the state beside %s may show that another child is outdated, and it is missing. "
+                            + "Bring it back, or open the quorum with read-pattern=quorum and repair it")
+                    .formatted(unseen));
+        }
+        return SampleCheck.Evidence.POSSIBLY_STALE;
     }
 
     private long listed(StateRecord record) {

@@ -20,6 +20,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -40,6 +41,9 @@ final class StateStore {
     private final Flusher flusher = Flusher.retrying(this::sync);
     private final long run = UUID.randomUUID().getLeastSignificantBits();
     private final AtomicBoolean isRepairing = new AtomicBoolean();
+
+    /// The files that hung when they were to be closed.
+    private final Set<StateCopy> unclosed = ConcurrentHashMap.newKeySet();
 
     /// The file that the option `state` names.
     final @Nullable StateCopy named;
@@ -199,6 +203,7 @@ final class StateStore {
 
     /// Stores any change, and brings failed or deleted files up to date.
     void refresh() {
+        unclosed.forEach(this::close);
         Bitmap started = bitmap;
         if (started == null) {
             return;
@@ -269,7 +274,7 @@ final class StateStore {
 
     /// Returns how many files a store must reach: a majority, but no more than the children that reach the threshold
     /// are sure to have. None is needed only if a vote would find an outdated child anyway.
-    private int requiredCopies(int copies) {
+    int requiredCopies(int copies) {
         int children = ledger.voters().size();
         int least = named == null && settings.votes() && settings.isMajorityOf(children) ? 0 : 1;
         return copies == 0 ? 0 : Math.clamp((long) settings.threshold() - children + copies, least, copies / 2 + 1);
@@ -354,7 +359,10 @@ final class StateStore {
     void close(StateCopy copy) {
         try {
             copy.offline = new BlockException(Kind.GONE, "it is closed");
-            if (!copy.isHung()) {
+            if (copy.isHung()) {
+                unclosed.add(copy);
+            } else {
+                unclosed.remove(copy);
                 copy.probe(settings.ioTimeout(), () -> Participant.onPlatformThread(copy::close));
             }
         } catch (BlockException e) {

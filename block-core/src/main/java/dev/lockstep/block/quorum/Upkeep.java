@@ -17,6 +17,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -27,6 +28,7 @@ import org.slf4j.LoggerFactory;
 final class Upkeep {
     private static final Logger LOG = LoggerFactory.getLogger(QuorumDevice.class);
     private static final Duration INTERVAL = Duration.ofSeconds(1);
+    private static final Duration REOPEN_INTERVAL = Duration.ofSeconds(10);
     private static final int ROUNDS_PER_SWEEP = 5;
 
     /// A pass that makes no progress is followed by a pause of this many times its duration.
@@ -106,8 +108,9 @@ final class Upkeep {
     /// @param isEager whether to do also what is not due
     boolean round(boolean isEager) {
         try {
-            membership.followRedirections();
-            restoreChildren(io.settings.resyncs());
+            membership.followChildren();
+            restoreChildren(it -> io.settings.resyncs()
+                    && (isEager || !it.isAttached || System.nanoTime() - it.nextReopenNanos >= 0));
             if (!online.equals(ledger.voters().stream().filter(Voter::isOnline).toList()) || isEager) {
                 online = ledger.voters().stream().filter(Voter::isOnline).toList();
                 pausedUntilNanos = System.nanoTime();
@@ -125,15 +128,16 @@ final class Upkeep {
     }
 
     /// Tests the children that have failed or hung, and takes back those that work. Any thread may call it.
-    void restoreChildren(boolean reconnects) {
+    void restoreChildren(Predicate<Voter> reconnects) {
         for (Voter voter : ledger.voters()) {
             if (!voter.isHung()
                     && (!voter.isOnline() || voter.failure != null || isReadOnly(voter))
                     && !(voter.isAttached && passesTest(voter))
-                    && reconnects
+                    && reconnects.test(voter)
                     && !(voter.isDisplaced
                             && voter.isAttached
                             && !membership.uniqueRanges(voter).isEmpty())) {
+                voter.nextReopenNanos = System.nanoTime() + (voter.isAttached ? REOPEN_INTERVAL.toNanos() : 0);
                 membership.reconnect(voter);
             }
         }

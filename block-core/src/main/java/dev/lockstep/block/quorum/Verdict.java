@@ -29,16 +29,20 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
     ///
     /// Only current copies vote. The others can confirm the winner, which shows that they lack nothing there.
     /// The threshold falls to the number of current copies, unless the changed ones could have been used as a
-    /// quorum of their own.
+    /// quorum of their own. A current copy that has not answered still counts against a repair.
     ///
     /// @param isUnsettled whether the version of any current copy is valid
     static Verdict of(List<Copy> copies, QuorumSettings settings, boolean isUnsettled) {
         List<@Nullable ByteBuffer> votes = new ArrayList<>();
         int current = 0;
         int changed = 0;
+        int answers = 0;
+        int silent = 0;
         for (Copy copy : copies) {
             votes.add(copy.standing == Standing.CURRENT ? copy.content : null);
             current += copy.standing == Standing.CURRENT ? 1 : 0;
+            answers += copy.content == null ? 0 : 1;
+            silent += copy.content == null && copy.standing == Standing.CURRENT ? 1 : 0;
             changed += copy.standing == Standing.CHANGED ? 1 : 0;
         }
         int winner = ReadVote.winner(votes, 1);
@@ -60,7 +64,8 @@ record Verdict(int winner, boolean mayRead, boolean mayOverwrite) {
         boolean isClear = isUnsettled || ReadVote.winner(votes, won) < 0;
         boolean isContested = changed >= settings.threshold();
         int electorate = current + (isContested ? changed : 0);
-        int toRead = settings.votes() ? Math.min(settings.threshold(), electorate) : 1;
+        int reachable = electorate - (answers < settings.threshold() ? 0 : silent);
+        int toRead = settings.votes() ? Math.min(settings.threshold(), reachable) : 1;
         int toOverwrite = Math.min(isContested ? electorate : settings.threshold(), electorate / 2 + 1);
         return new Verdict(winner, (isClear ? support : won) >= toRead, isClear && support >= toOverwrite);
     }

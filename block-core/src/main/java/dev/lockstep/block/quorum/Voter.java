@@ -4,6 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
 import java.nio.file.Path;
@@ -56,6 +57,9 @@ final class Voter extends Participant {
     /// A cached write that has outlived its caller, and that later requests must not overtake.
     private final AtomicReference<CountDownLatch> lateWrite = new AtomicReference<>(new CountDownLatch(0));
 
+    /// The [System#nanoTime] before which the upkeep does not close the child again to reopen it.
+    volatile long nextReopenNanos = System.nanoTime();
+
     /// The copy of the state beside the child.
     volatile @Nullable StateCopy copy;
 
@@ -81,6 +85,8 @@ final class Voter extends Participant {
 
     private volatile QuorumChild child;
     private volatile BlockDevice device;
+    private volatile @Nullable Abortable remote;
+    private volatile long checkedReconnections;
     private volatile boolean isWriteOnly;
     private volatile long nextLogNanos = System.nanoTime();
 
@@ -105,6 +111,18 @@ final class Voter extends Participant {
         child = opened;
         device = opened.gate().device();
         isWriteOnly = opened.gate().isWriteOnly();
+        remote = isWriteOnly ? null : source.remote();
+        checkedReconnections = reconnections();
+    }
+
+    /// Whether the child has reconnected by itself since [#use]. Its answers do not count until it has been checked.
+    boolean hasReconnected() {
+        return isOnline() && reconnections() != checkedReconnections;
+    }
+
+    long reconnections() {
+        Abortable known = remote;
+        return known == null ? 0 : known.reconnections();
     }
 
     /// Whether a graph change has put another device behind the gate since [#use].

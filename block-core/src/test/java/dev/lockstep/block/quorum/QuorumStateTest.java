@@ -1,50 +1,49 @@
 package dev.lockstep.block.quorum;
 
-import static org.junit.jupiter.api.Assertions.assertFalse;
-import dev.lockstep.block.WriteFlag;
-import org.junit.jupiter.api.AfterEach;
-import dev.lockstep.block.open.Inherited;
-import java.nio.file.Files;
-import java.util.Random;
-import dev.lockstep.block.graph.Graph;
-import java.nio.file.attribute.FileTime;
-import java.util.Arrays;
-import dev.lockstep.block.open.Option;
-import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertEquals;
-import java.util.UUID;
-import dev.lockstep.block.checksum.RangeSet;
-import java.time.Duration;
-import java.util.List;
-import java.io.RandomAccessFile;
-import dev.lockstep.block.open.Options;
-import java.nio.file.StandardCopyOption;
-import org.junit.jupiter.api.Test;
-import org.junit.jupiter.params.provider.ValueSource;
-import dev.lockstep.block.open.Opened;
-import java.util.ArrayList;
-import org.junit.jupiter.params.ParameterizedTest;
-import dev.lockstep.block.DiskModel;
-import dev.lockstep.block.open.Registry;
-import java.util.concurrent.atomic.AtomicLong;
-import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.block.open.QuorumEdge;
-import dev.lockstep.block.MemoryTempDir;
-import java.io.IOException;
-import static org.junit.jupiter.api.Assertions.assertTrue;
-import dev.lockstep.block.Slow;
-import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.BlockException;
-import dev.lockstep.block.file.FileOptions;
-import java.nio.ByteBuffer;
-import java.nio.file.Path;
-import dev.lockstep.block.Seeds;
-import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.api.BeforeEach;
-
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DiskModel;
+import dev.lockstep.block.MemoryTempDir;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.RangeSet;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Opened;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.QuorumEdge;
+import dev.lockstep.block.open.Registry;
 import dev.lockstep.block.quorum.ChildStatus.State;
+import java.io.IOException;
+import java.io.RandomAccessFile;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.nio.file.attribute.FileTime;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Random;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicLong;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /// A quorum of real files across restarts.
 class QuorumStateTest {
@@ -100,8 +99,13 @@ class QuorumStateTest {
     /// @param children one letter for each
     private QuorumDevice start(String options, String children) throws BlockException {
         stop();
-        Options tree = Options.EMPTY.with("driver", "quorum")
-                .with("children", new Option.Items(children.chars().<Option>mapToObj(it -> file(Character.toString(it))).toList()));
+        Options tree = Options.EMPTY
+                .with("driver", "quorum")
+                .with(
+                        "children",
+                        new Option.Items(children.chars()
+                                .<Option>mapToObj(it -> file(Character.toString(it)))
+                                .toList()));
         for (String option : options.split(",", -1)) {
             tree = tree.with(option.split("=", 2)[0], option.split("=", 2)[1]);
         }
@@ -124,7 +128,9 @@ class QuorumStateTest {
     }
 
     private void repair(QuorumDevice quorum, String preferred, int expected) throws IOException {
-        assertEquals(0, quorum.verify(true, preferred == null ? null : image(preferred).toString(), (_, _) -> {}));
+        assertEquals(
+                0,
+                quorum.verify(true, preferred == null ? null : image(preferred).toString(), (_, _) -> {}));
         assertInSync(quorum, expected);
     }
 
@@ -132,7 +138,11 @@ class QuorumStateTest {
         for (ChildStatus child : quorum.status()) {
             assertEquals(State.IN_SYNC, child.state());
             assertEquals(expected, Files.readAllBytes(Path.of(child.name()))[0]);
-            assertEquals(-1, Files.mismatch(Path.of(child.name()), Path.of(quorum.status().getFirst().name())));
+            assertEquals(
+                    -1,
+                    Files.mismatch(
+                            Path.of(child.name()),
+                            Path.of(quorum.status().getFirst().name())));
         }
     }
 
@@ -197,7 +207,10 @@ class QuorumStateTest {
     void copies_of_all_images_keep_their_missed_ranges() throws IOException {
         outdateFirst(FIFO, "ab");
         for (String name : List.of("a", "b")) {
-            Files.move(Files.copy(image(name), directory.resolve("copy")), image(name), StandardCopyOption.REPLACE_EXISTING);
+            Files.move(
+                    Files.copy(image(name), directory.resolve("copy")),
+                    image(name),
+                    StandardCopyOption.REPLACE_EXISTING);
         }
 
         assertEquals(2, read(start(FIFO, "ab"), 0));
@@ -214,7 +227,9 @@ class QuorumStateTest {
         long _ = alone.verify(true, null, (_, _) -> {});
         assertEquals(State.OFFLINE, states(alone).getLast());
 
-        assertTrue(assertThrows(BlockException.class, () -> start(FIFO, "ab")).getMessage().contains("split brain"));
+        assertTrue(assertThrows(BlockException.class, () -> start(FIFO, "ab"))
+                .getMessage()
+                .contains("split brain"));
         repair(start(FIFO + ",prefer=" + image("b"), "ab"), null, 2);
         assertEquals(0, read(start(FIFO, "ab"), BLOCK));
     }
@@ -232,6 +247,41 @@ class QuorumStateTest {
         assertEquals(0, quorum.verify(true, image("a").toString(), (_, _) -> {}));
         assertEquals(1, read(quorum, 0));
         quorum.removeChild(image("b").toString());
+    }
+
+    @Test
+    void an_image_that_was_emptied_after_a_crash_does_not_win_the_tie() throws IOException {
+        write(start(MAJORITY, "ab"), 0, 1);
+        byte[] inUse = Files.readAllBytes(Path.of(image("b") + StateCopy.SUFFIX));
+        stop();
+        for (String name : List.of("a", "b")) {
+            Files.write(Path.of(image(name) + StateCopy.SUFFIX), inUse);
+        }
+        try (var file = new RandomAccessFile(image("a").toFile(), "rw")) {
+            file.setLength(0);
+            file.setLength(SIZE);
+        }
+
+        repair(start(MAJORITY, "ab"), null, 1);
+    }
+
+    @Test
+    void without_a_state_an_empty_image_does_not_help_an_outdated_one_to_win() throws IOException {
+        write(start(MAJORITY + ",state=off", "abc"), BLOCK, 1);
+        write(start(MAJORITY + ",state=off", "ac"), 4 * BLOCK, 2);
+        stop();
+        create("a");
+
+        assertEquals(BLOCK, start(MAJORITY, "abc").verify(true, null, (_, _) -> {}));
+        assertEquals(2, Files.readAllBytes(image("c"))[4 * BLOCK]);
+    }
+
+    @Test
+    void the_last_current_child_serves_while_another_is_missing() throws IOException {
+        outdateFirst(MAJORITY, "abc");
+        unplug("b");
+
+        assertEquals(2, read(start(MAJORITY, "abc"), 0));
     }
 
     @Test
@@ -257,7 +307,10 @@ class QuorumStateTest {
     @Test
     void a_child_that_another_program_uses_does_not_count_as_missing() throws IOException {
         try (var _ = FileDevice.open(FileOptions.of(image("b")))) {
-            assertEquals(Kind.DENIED, assertThrows(BlockException.class, () -> start(MAJORITY, "abc")).kind());
+            assertEquals(
+                    Kind.DENIED,
+                    assertThrows(BlockException.class, () -> start(MAJORITY, "abc"))
+                            .kind());
         }
     }
 
@@ -265,7 +318,10 @@ class QuorumStateTest {
     void a_replaced_child_is_outdated_at_the_next_start() throws IOException {
         QuorumDevice quorum = start(FIFO, "ab");
         write(quorum, 0, 1);
-        quorum.replace(image("a").toString(), QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("c")), (_, _) -> {});
+        quorum.replace(
+                image("a").toString(),
+                QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("c")),
+                (_, _) -> {});
         write(quorum, 0, 2);
 
         assertInSync(start(FIFO, "cb"), 2);
@@ -277,7 +333,8 @@ class QuorumStateTest {
     void the_late_write_of_a_hung_child_does_not_undo_a_newer_one() throws IOException {
         List<SimulatedDrive> drives = new ArrayList<>();
         for (String name : List.of("x", "y", "z")) {
-            drives.add(new SimulatedDrive(directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ofMinutes(5)));
+            drives.add(new SimulatedDrive(
+                    directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ofMinutes(5)));
         }
         SimulatedDrive hung = drives.getFirst();
         var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
@@ -304,13 +361,19 @@ class QuorumStateTest {
         Ledger ledger = new Ledger();
         ledger.setChildren(start(FIFO, "ab").sources().stream().map(Voter::new).toList());
         ledger.setSize(1L << 50);
-        long[] offsets = new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
+        long[] offsets =
+                new Random(Seeds.get()).longs(40_000, 0, ledger.size() - BLOCK).toArray();
 
         for (long offset : offsets) {
             assertTrue(ledger.commitWrite(ledger.voters().subList(0, 1), offset, offset + BLOCK, false, 0));
         }
 
-        RangeSet missed = StateRecord.decode(ledger.record(new UUID(1, 1), 1, true, 0, List.of()).encode()).children().getLast().missed();
-        assertTrue(Arrays.stream(offsets).allMatch(it -> missed.within(it, it + BLOCK).count() == BLOCK));
+        RangeSet missed = StateRecord.decode(
+                        ledger.record(new UUID(1, 1), 1, true, 0, List.of()).encode())
+                .children()
+                .getLast()
+                .missed();
+        assertTrue(Arrays.stream(offsets)
+                .allMatch(it -> missed.within(it, it + BLOCK).count() == BLOCK));
     }
 }

@@ -8,6 +8,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.atomic.AtomicReferenceArray;
 import java.util.concurrent.locks.Condition;
@@ -49,6 +50,9 @@ final class Connections {
     private final int count;
     private final RemoteExport export;
     private final Thread watchdog;
+
+    /// Counts a new connection before any request uses it.
+    final AtomicLong reconnections = new AtomicLong();
 
     /// Null if lost connections are not replaced, or if the server has no cache.
     private final @Nullable WriteVerifier verifier;
@@ -337,6 +341,7 @@ final class Connections {
         }
         lock.lock();
         try {
+            reconnections.incrementAndGet();
             places.set(place, fresh);
             downSince = null;
             failFast = false;

@@ -338,6 +338,11 @@ public final class RemoteDevice implements Startable, Abortable {
     }
 
     @Override
+    public long reconnections() {
+        return connections.reconnections.get();
+    }
+
+    @Override
     public void close() {
         connections.close();
     }
