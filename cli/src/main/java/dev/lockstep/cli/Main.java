@@ -27,6 +27,7 @@ import dev.lockstep.cli.img.ImgCommand;
 import dev.lockstep.cli.info.InfoCommand;
 import dev.lockstep.cli.io.IoCommand;
 import dev.lockstep.cli.nbd.NbdCommand;
+import dev.lockstep.cli.quorum.QuorumCommand;
 import dev.lockstep.cli.server.EarlyEnd;
 import dev.lockstep.cli.server.StandardStreams;
 import dev.lockstep.cli.vm.VmCommand;
@@ -47,14 +48,16 @@ import picocli.CommandLine.Spec;
 /// The entry point of the `lockstep` program, and its top-level command.
 @Command(
         name = "lockstep",
-        description = "Serve virtual disks over NBD, and replicate them between hosts.",
+        description =
+                "Serve virtual disks over NBD, keep copies in a quorum, and replicate them between hosts with COLO.",
         footer = {
             "",
             "Examples:",
+            "  lockstep nbd -f raw -t disk.raw   serve a disk, as qemu-nbd does",
+            "  lockstep help quorum              how to serve three copies as one disk",
+            "  lockstep help colo                how to run a replicated pair",
             "  lockstep demo                     run a pair through a crash and a failover",
             "  lockstep help cluster             how to run a cluster",
-            "  lockstep help colo                how to run a replicated pair",
-            "  lockstep nbd -f raw -t disk.raw   serve a disk, as qemu-nbd does",
             "  lockstep copy nbd://a local.raw   copy a disk, as nbdcopy does",
             "",
             "Errors are printed to standard error, and the exit status is then 1."
@@ -206,6 +209,7 @@ public final class Main implements Callable<Integer> {
             case "snapshot" -> new SnapshotCommand();
             case "guest" -> new GuestCommand();
             case "csi" -> new CsiCommand();
+            case "quorum" -> new QuorumCommand();
             case "colo" -> new ColoCommand();
             case "vm" -> VmCommand.commandLine();
             case "hub" -> new HubCommand();
@@ -240,6 +244,7 @@ public final class Main implements Callable<Integer> {
             case "snapshot" -> SnapshotCommand.class;
             case "guest" -> GuestCommand.class;
             case "csi" -> CsiCommand.class;
+            case "quorum" -> QuorumCommand.class;
             case "colo" -> ColoCommand.class;
             case "vm" -> VmCommand.class;
             case "hub" -> HubCommand.class;

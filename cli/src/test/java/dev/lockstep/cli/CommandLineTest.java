@@ -59,6 +59,9 @@ class CommandLineTest {
     void the_help_lists_each_command_once_under_its_task() {
         CommandLine program = Main.commandLine();
         String help = program.getUsageMessage(CommandLine.Help.Ansi.OFF);
+        assertEquals(
+                List.of("nbd", "daemon", "quorum", "colo"),
+                CommandGroups.commands().subList(0, 4));
         assertTrue(help.contains("\nRun a cluster of three or more hosts:\n  cluster "), help);
         for (String name : program.getSubcommands().keySet()) {
             assertEquals(

@@ -32,6 +32,7 @@ import dev.lockstep.control.node.ReplicationCommands;
 import dev.lockstep.control.object.FdCommands;
 import dev.lockstep.control.object.ObjectCommands;
 import dev.lockstep.control.object.QomCommands;
+import dev.lockstep.control.quorum.QuorumCommands;
 import dev.lockstep.control.snapshot.SnapshotCommands;
 import dev.lockstep.control.statistics.StatisticsCommands;
 import dev.lockstep.control.statistics.ThrottleCommands;
@@ -119,6 +120,7 @@ public final class Daemon implements Closeable {
         List.of(
                         nodes.commands(),
                         new GraphCommands(names, nodes).commands(),
+                        new QuorumCommands(names, nodes, jobs, drivers).commands(),
                         snapshots.commands(),
                         new TransactionCommands(
                                         graph,
@@ -161,6 +163,7 @@ public final class Daemon implements Closeable {
                         ExportCommands.DELETED,
                         QuorumEvents.REPORT_BAD,
                         QuorumEvents.FAILURE,
+                        QuorumEvents.CHILD_STATE,
                         StatisticsCommands.THRESHOLD,
                         ReplicationCommands.STATE_CHANGED)
                 .forEach(monitor::announce);
@@ -194,6 +197,13 @@ public final class Daemon implements Closeable {
         replication.recover(node);
         corruptions.watch(node);
         quorums.watch(graph, node);
+    }
+
+    /// Opens a node, which stays open until the daemon closes.
+    ///
+    /// @hidden
+    public Node open(Options options) throws IOException {
+        return nodes.open(options);
     }
 
     /// Records the options of a node that no command opened, so that queries report them.

@@ -5,19 +5,30 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.block.quorum.QuorumEvent;
+import dev.lockstep.control.quorum.QuorumReport;
 import dev.lockstep.qmp.EventLimiter;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpServer;
+import java.time.Duration;
+import java.util.HashMap;
 import java.util.Locale;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 
 /// Emits the QMP events of quorums, each at most once per second and node.
 public final class QuorumEvents {
     static final String REPORT_BAD = "QUORUM_REPORT_BAD";
     static final String FAILURE = "QUORUM_FAILURE";
+    static final String CHILD_STATE = "QUORUM_CHILD_STATE";
+
+    private static final Duration STATE_INTERVAL = Duration.ofMillis(500);
 
     private final EventLimiter limiter;
+    private final Set<Node> watched = ConcurrentHashMap.newKeySet();
 
     /// Sends the events to the clients of one monitor.
     public QuorumEvents(QmpServer monitor) {
@@ -26,7 +37,8 @@ public final class QuorumEvents {
 
     /// Emits the events of a node from now on, if it is a quorum.
     void watch(Graph graph, Node node) {
-        if (node.bare() instanceof QuorumDevice quorum) {
+        if (node.bare() instanceof QuorumDevice quorum && watched.add(node)) {
+            Thread.ofVirtual().name("quorum-events").start(() -> emitStates(graph, node, quorum));
             quorum.setListener(event -> {
                 if (event instanceof QuorumEvent.ReportBad bad) {
                     quorum.children().stream()
@@ -39,6 +51,28 @@ public final class QuorumEvents {
                     emit(event);
                 }
             });
+        }
+    }
+
+    /// Emits each change of a child's state until the quorum is closed. A child begins as in sync.
+    private void emitStates(Graph graph, Node node, QuorumDevice quorum) {
+        Map<String, ChildStatus.State> before = Map.of();
+        try {
+            while (node.equals(graph.node(node.name()))) {
+                Map<String, ChildStatus.State> now = new HashMap<>();
+                for (ChildStatus child : quorum.status()) {
+                    now.put(child.name(), child.state());
+                    if (child.state() != before.getOrDefault(child.name(), ChildStatus.State.IN_SYNC)) {
+                        limiter.send(CHILD_STATE, child.name(), new QuorumReport(graph).child(node, child));
+                    }
+                }
+                before = now;
+                Thread.sleep(STATE_INTERVAL);
+            }
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        } finally {
+            watched.remove(node);
         }
     }
 

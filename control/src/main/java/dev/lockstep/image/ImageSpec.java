@@ -40,10 +40,9 @@ public record ImageSpec(String text, @Nullable String format, boolean dotted, Us
             throw new IllegalArgumentException("--image-opts and -f cannot be combined; set the format with driver=");
         }
         Options tree = dotted ? ImageText.parseOptions(text) : ImageText.parse(text);
-        if (!dotted && !"raw".equals(format) && ImageText.namesRepairingQuorum(text)) {
-            throw new IllegalArgumentException(("'%s' repairs the bytes of its files, which can corrupt images that"
-                            + " are not raw. Pass -f raw if they are raw; otherwise give each child its format with"
-                            + " --image-opts")
+        if (!dotted && format == null && QuorumName.matches(text) && tree.find("file.rewrite-corrupted") != null) {
+            throw new IllegalArgumentException(("'%s' repairs the bytes of its files, which is safe only if their"
+                            + " format is known. Pass it with -f, as in -f raw")
                     .formatted(text));
         }
         if (format == null) {

@@ -10,9 +10,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
-import java.util.ArrayList;
 import java.util.LinkedHashMap;
-import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
@@ -120,7 +118,7 @@ public final class ImageText {
     }
 
     /// Returns the protocol node for a file name.
-    private static Options protocol(String text) {
+    static Options protocol(String text) {
         if (!ImageName.hasProtocol(text)) {
             return file(text);
         }
@@ -139,7 +137,7 @@ public final class ImageText {
                         .with("raw", protocol(parts[1]))
                         .with("test", parse(parts[2]));
             }
-            case "quorum" -> quorum(text);
+            case "quorum" -> QuorumName.parse(text);
             case "nbd", "nbd+tcp", "nbd+unix", "nbds", "nbds+tcp", "nbds+unix", "nbd+vsock", "nbds+vsock" -> nbd(text);
             case "gluster", "gluster+tcp", "gluster+unix", "gluster+rdma" ->
                 Options.EMPTY.with("driver", "gluster").with("filename", text);
@@ -164,40 +162,6 @@ public final class ImageText {
 
     private static Options blkdebug(String config, String image) {
         return Options.EMPTY.with("driver", "blkdebug").with("config", config).with("image", protocol(image));
-    }
-
-    static boolean namesRepairingQuorum(String text) {
-        return text.matches("(?is)quorum:[^:]*,repair:.*");
-    }
-
-    /// Parses `quorum:THRESHOLD/TOTAL:IMAGE:...`. The images are raw.
-    private static Options quorum(String text) {
-        List<String> parts = List.of(text.split(":", -1));
-        List<Option> children = new ArrayList<>();
-        parts.stream().skip(2).forEach(image -> children.add(protocol(image)));
-        String votes = parts.get(1).replaceFirst(",repair$", "");
-        if (children.isEmpty() || !votes.endsWith("/" + children.size())) {
-            throw new IllegalArgumentException(
-                    ("'%s' does not list the right number of images: write quorum:THRESHOLD/TOTAL:IMAGE:..., "
-                                    + "with TOTAL images")
-                            .formatted(text));
-        }
-        String threshold = votes.substring(0, votes.indexOf('/'));
-        Options quorum = Options.EMPTY
-                .with("driver", "quorum")
-                .with("vote-threshold", threshold)
-                .with("children", new Option.Items(children));
-        if (votes.equals(parts.get(1))) {
-            return quorum;
-        }
-        if (!threshold.matches("[0-9]{1,2}")
-                || Integer.parseInt(threshold) <= children.size() / 2
-                || Integer.parseInt(threshold) >= children.size()) {
-            throw new IllegalArgumentException(("'%s' cannot repair: the threshold must be more than half of the images"
-                            + " and fewer than all, as in quorum:2/3,repair")
-                    .formatted(text));
-        }
-        return quorum.with("rewrite-corrupted", "on");
     }
 
     private static Options file(String name) {

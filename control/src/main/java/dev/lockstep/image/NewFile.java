@@ -9,15 +9,17 @@ import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.quorum.StateFiles;
 import dev.lockstep.block.replication.UncommittedWrites;
 import java.io.IOException;
 import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/// The file, device or remote volume that receives a new image. It is created if it does not exist.
+/// The file, device, remote volume or quorum that receives a new image. It is created if it does not exist.
 ///
 /// @param name the file name as it was given; the image's other files are relative to it
 /// @param tree the options that open it as a raw image
@@ -65,12 +67,35 @@ public record NewFile(String name, Options tree, Inherited inherited) {
 
     /// Whether the file can have any size. A block device or an NBD export cannot.
     public boolean isResizable() throws IOException {
-        return path() != null || StoredFile.is(holder());
+        return QuorumTree.is(holder()) ? quorum().isResizable() : path() != null || StoredFile.is(holder());
+    }
+
+    private NewQuorum quorum() {
+        return new NewQuorum(new QuorumTree(holder()), inherited);
+    }
+
+    /// Whether the options open a resizable file as it is, without a format or a filter.
+    public boolean isBareFile() throws IOException {
+        return (tree.find("file") == null || tree.without("file").equals(Options.EMPTY.with("driver", "raw")))
+                && isResizable();
+    }
+
+    /// Creates the file of a quorum's child, if it is missing and needs no format. Undoing that also deletes the state
+    /// that the quorum has stored beside it.
+    public Undoing createChildIfMissing() throws IOException {
+        Undoing undoing = isBareFile() ? createIfMissing() : () -> {};
+        return () -> {
+            undoing.run();
+            Path path = path();
+            if (path != null && Files.notExists(path)) {
+                StateFiles.delete(List.of(StateFiles.beside(path)));
+            }
+        };
     }
 
     /// Writes an image. If that fails, a file that did not exist before is deleted.
     public Undoing create(NewImage image) throws IOException {
-        Undoing undoing = createIfMissing();
+        Undoing undoing = QuorumTree.is(holder()) ? quorum().create(image) : createIfMissing();
         boolean done = false;
         try {
             try (OpenImage opened = open()) {
@@ -112,7 +137,7 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         }
     }
 
-    private OpenImage open() throws BlockException {
+    OpenImage open() throws BlockException {
         return OpenImage.open(tree, inherited, Drivers.forCopies(UserObjects.NONE));
     }
 
@@ -128,7 +153,8 @@ public record NewFile(String name, Options tree, Inherited inherited) {
         return tree.find("file") instanceof Options child ? child : tree;
     }
 
-    private @Nullable Path path() throws IOException {
+    @Nullable
+    Path path() throws IOException {
         boolean file = new Option.Text("file").equals(holder().find("driver"));
         return file && holder().find("filename") instanceof Option.Text(String path) ? followed(Path.of(path)) : null;
     }

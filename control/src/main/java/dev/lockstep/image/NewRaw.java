@@ -41,6 +41,11 @@ public record NewRaw(long bytes, Preallocation preallocation, boolean announced,
         }
     }
 
+    /// Returns an image without preallocation.
+    public static NewRaw sparse(long bytes) {
+        return new NewRaw(bytes, Preallocation.OFF, false, new FileHints(false, 0));
+    }
+
     static NewRaw read(OptionReader options) throws BlockException {
         if (options.has("backing_file")) {
             throw options.invalid("a raw image cannot have a backing file; omit -b");

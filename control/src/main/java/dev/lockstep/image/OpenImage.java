@@ -71,6 +71,7 @@ public final class OpenImage implements AutoCloseable, BitmapBridge {
     /// Opens an image from an options tree in an existing graph.
     public static OpenImage open(Graph graph, Options tree, Inherited defaults, Registry drivers)
             throws BlockException {
+        QuorumTree.requireOneLayout(tree, defaults, drivers);
         return new OpenImage(graph, tree, defaults, drivers);
     }
 

@@ -65,6 +65,19 @@ record MonitorMetrics(ServerState server) {
                     "lockstep_quorum_damaged_bytes",
                     labels,
                     child.path("damaged-bytes").asDouble());
+            families.gauge(
+                    "lockstep_quorum_outdated_bytes",
+                    labels,
+                    child.path("outdated-bytes").asDouble());
+            families.counter(
+                    "lockstep_quorum_repaired_bytes",
+                    "Bytes that were rewritten on a child of a quorum.",
+                    labels,
+                    child.path("repaired-bytes").asDouble());
+            families.gauge(
+                    "lockstep_quorum_state",
+                    labels.add("state", child.path("state").asText()),
+                    1);
         }
         for (JsonNode pair : server.list("colo-status")) {
             Labels labels = labels("pair", pair, "name");

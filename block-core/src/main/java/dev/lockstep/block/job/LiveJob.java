@@ -301,6 +301,15 @@ public final class LiveJob {
         progress = new Progress(done, total);
     }
 
+    /// Reports the progress of work that runs its own loop, and waits while the job is paused.
+    ///
+    /// @throws BlockException if the job was cancelled
+    /// @hidden
+    public void advance(long doneBytes, long totalBytes) throws BlockException {
+        setProgress(() -> doneBytes, () -> totalBytes);
+        state.pausePoint();
+    }
+
     /// Runs a copy of `size` bytes and reports its progress as the job's.
     void run(DeviceCopy copy, long size) throws BlockException {
         setProgress(copy::doneBytes, () -> size);

@@ -8,6 +8,9 @@ sealed interface Plan {
     /// Returns the node's file name; empty if it has none or its file is already open.
     String filename();
 
+    /// Returns the options that open the node.
+    Options options();
+
     /// A node with a known driver.
     ///
     /// @param options all options, including those from its parent's image
@@ -41,6 +44,11 @@ sealed interface Plan {
         @Override
         public String filename() {
             return writable.filename();
+        }
+
+        @Override
+        public Options options() {
+            return writable.options();
         }
     }
 

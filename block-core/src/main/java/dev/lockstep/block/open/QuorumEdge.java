@@ -147,6 +147,19 @@ public final class QuorumEdge implements ChildSource {
         return role;
     }
 
+    /// Returns the options with which this edge opens its child, or null if it leads to a node of another owner.
+    public @Nullable Options options() {
+        Node node = node();
+        return target instanceof Edge.Described(Plan plan) && (node == null || opened.containsKey(node))
+                ? plan.options()
+                : null;
+    }
+
+    /// Returns the options of the nodes that this edge has last opened.
+    public Map<Node, Options> openedNodes() {
+        return opened;
+    }
+
     /// Called before the quorum is opened. A node that is given by name is connected at once, since it cannot be
     /// missing.
     void attach(Graph graph) throws BlockException {

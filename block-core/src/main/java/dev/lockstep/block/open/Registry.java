@@ -81,6 +81,13 @@ public final class Registry {
         return new Reading(0, Set.of(), 0).node(tree, "", inherited);
     }
 
+    /// Validates a tree's options without opening anything.
+    ///
+    /// @hidden
+    public void check(Options tree, Inherited inherited) throws BlockException {
+        Plan _ = plan(tree, inherited);
+    }
+
     /// The state of reading one level of a tree.
     final class Reading {
         private final int depth;

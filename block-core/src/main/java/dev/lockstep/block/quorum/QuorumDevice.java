@@ -122,11 +122,14 @@ public final class QuorumDevice implements BlockDevice, Resizable {
                 () -> ledger.all().stream().map(it -> ChildDiagnosis.of(io, it)).toList());
     }
 
-    /// Returns the places of the state; none if it is kept only in memory.
+    /// Returns the files that hold the state; none if it is kept only in memory.
     ///
     /// @hidden
     public List<Path> stateFiles() {
-        return io.store.copies().stream().map(it -> it.path).toList();
+        return io.store.copies().stream()
+                .filter(it -> io.store.isStarted() ? it.isCurrent : it.wasFound)
+                .map(it -> it.path)
+                .toList();
     }
 
     /// Returns a message for each state file that cannot be updated.

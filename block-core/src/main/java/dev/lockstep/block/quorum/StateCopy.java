@@ -45,6 +45,9 @@ final class StateCopy extends Participant {
     /// Whether the file has received every update since it was opened.
     volatile boolean isCurrent;
 
+    /// Whether the file had an intact record when it was read.
+    volatile boolean wasFound;
+
     private final Decorator decorator;
     private volatile @Nullable BlockDevice file;
     private volatile int nextSlot;
@@ -72,6 +75,7 @@ final class StateCopy extends Participant {
                 StateRecord found = StateRecord.decode(bytes);
                 if (found != null && (newest == null || found.sequence() > newest.sequence())) {
                     newest = found;
+                    wasFound = true;
                     nextSlot = 1 - slot;
                 }
             }

@@ -4,6 +4,7 @@ import dev.lockstep.block.copy.Comparison;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.cli.common.AttachedValue;
+import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
@@ -22,10 +23,10 @@ import picocli.CommandLine.Parameters;
 @Command(
         name = "copy",
         description = {
-            "Copy a disk between NBD servers, files, block devices and pipes. Accepts nbdcopy's options.",
+            "Copy a disk between NBD servers, files, block devices, quorums and pipes. Accepts nbdcopy's options.",
             "",
             "Holes in the source are not read and zero blocks are not written; both read as zeroes at the"
-                    + " destination. A destination file is created or overwritten. Any other destination must be at"
+                    + " destination. A destination file, or a quorum of files, is created or overwritten. Any other destination must be at"
                     + " least as large as the source, and keeps its data beyond the source's size.",
             "",
             "On any error the command prints a message and exits with status 1. The destination is then "
@@ -66,16 +67,18 @@ public final class CopyCommand implements Callable<Integer> {
     @Parameters(
             index = "0",
             paramLabel = "SOURCE",
-            description = "An NBD URI, a file, a block device, - for standard input, or [ COMMAND ARGUMENT... ] to run "
-                    + "a server for the duration of the copy.")
+            description =
+                    "An NBD URI, a file, a block device, quorum:..., - for standard input, or [ COMMAND ARGUMENT... ] to run "
+                            + "a server for the duration of the copy.")
     @SuppressWarnings("NullAway.Init")
     private String sourceText;
 
     @Parameters(
             index = "1",
             paramLabel = "DESTINATION",
-            description = "An NBD URI, a file, a block device, - for standard output, [ COMMAND ARGUMENT... ], or null:"
-                    + " to discard the data.")
+            description =
+                    "An NBD URI, a file, a block device, quorum:..., - for standard output, [ COMMAND ARGUMENT... ], or null:"
+                            + " to discard the data.")
     @SuppressWarnings("NullAway.Init")
     private String targetText;
 

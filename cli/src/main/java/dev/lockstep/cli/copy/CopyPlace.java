@@ -9,12 +9,21 @@ import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Options;
 import dev.lockstep.cli.common.ServerPlace;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.image.Drivers;
+import dev.lockstep.image.NewFile;
+import dev.lockstep.image.NewRaw;
+import dev.lockstep.image.OpenImage;
+import dev.lockstep.image.QuorumName;
+import dev.lockstep.image.QuorumTree;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.LaunchedServer;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.Closeable;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.file.Files;
@@ -33,6 +42,9 @@ sealed interface CopyPlace {
 
     /// A regular file, which may not exist yet, or a block device.
     record Local(Path path) implements CopyPlace {}
+
+    /// A quorum, by its short name. Its bytes are copied whatever their format, as those of a file are.
+    record Quorum(NewFile children) implements CopyPlace {}
 
     /// Standard input or output, or a file that is not seekable, such as a pipe or a terminal.
     ///
@@ -54,12 +66,18 @@ sealed interface CopyPlace {
     /// @param server the server that was started for it, or null
     /// @param length the exact length in bytes; the device's size is rounded up
     record Opened(
-            BlockDevice device,
+            Closeable device,
             Gate gate,
             long length,
             @Nullable LaunchedServer server) implements AutoCloseable {
         static Opened of(BlockDevice device, long length) {
-            return new Opened(device, new Gate(device), length, null);
+            return new Opened(device::close, new Gate(device), length, null);
+        }
+
+        static Opened of(Options tree, Inherited inherited) throws BlockException {
+            OpenImage image = OpenImage.open(tree, inherited, Drivers.all());
+            Gate gate = image.connect(inherited.readOnly());
+            return new Opened(image::close, gate, gate.size(), null);
         }
 
         @Override
@@ -85,6 +103,9 @@ sealed interface CopyPlace {
         if (started != null) {
             return new Started(started.command());
         }
+        if (QuorumName.matches(text)) {
+            return new Quorum(NewFile.of(text, Inherited.NOTHING.withUnmap(true)));
+        }
         if (text.matches("(?i)nbds?(\\+[a-z]+)?:.*")) {
             try {
                 return new Remote(NbdUri.parse(text));
@@ -109,6 +130,11 @@ sealed interface CopyPlace {
                 FileDevice file = FileDevice.open(FileOptions.of(path).asReadOnly());
                 yield Opened.of(file, exactLength(path, file));
             }
+            // The format is unknown, so a repair could mix separate images.
+            case Quorum(NewFile children) ->
+                Opened.of(
+                        QuorumTree.withoutRepairs(children.tree()),
+                        children.inherited().withReadOnly(true));
             case Stream _, Nowhere _ -> throw new UsageError("a pipe or null: cannot be opened as a seekable source");
         };
     }
@@ -125,13 +151,22 @@ sealed interface CopyPlace {
                 FileDevice file = ExclusiveDevices.open(FileOptions.of(path));
                 yield Opened.of(file, exactLength(path, file));
             }
+            case Quorum(NewFile children) -> {
+                if (children.isResizable()) {
+                    NewFile.Undoing _ = children.create(NewRaw.sparse(length));
+                }
+                yield Opened.of(children.tree(), children.inherited());
+            }
             case Nowhere _ -> Opened.of(new NullDevice(length, Duration.ZERO, true), length);
             case Stream _ -> throw new UsageError("a pipe cannot be opened as a seekable destination");
         };
     }
 
     /// Whether the opened target is new, and therefore reads as zeroes.
-    static boolean isNew(CopyPlace place) {
+    static boolean isNew(CopyPlace place) throws IOException {
+        if (place instanceof Quorum(NewFile children)) {
+            return children.isResizable();
+        }
         return place instanceof Local(Path path) && !isBlockDevice(path.toString());
     }
 

@@ -1,8 +1,13 @@
 package dev.lockstep.cli.copy;
 
+import static dev.lockstep.block.Units.SECTOR_BYTES;
+
+import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.copy.CopyOptions;
 import dev.lockstep.block.copy.Sink;
 import dev.lockstep.block.copy.StreamCopy;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.cli.common.CopyProgress;
 import dev.lockstep.cli.copy.CopyPlace.Opened;
 import java.io.FileDescriptor;
 import java.io.FileInputStream;
@@ -19,6 +24,8 @@ import org.jspecify.annotations.Nullable;
 /// @param progress as for [CopyProgress#start]
 /// @param flush whether a seekable destination is flushed
 record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush) {
+    private static final long GROWTH_BYTES = 256 << 20;
+
     void run(CopyPlace from, CopyPlace to) throws IOException, InterruptedException {
         if (from instanceof CopyPlace.Stream stream) {
             try (FileChannel input = input(stream)) {
@@ -68,8 +75,15 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
                     }
                 }
             }
+            case CopyPlace.Quorum _
+            when CopyPlace.isNew(to) -> {
+                try (Opened target = CopyPlace.openTarget(to, 1, 0)) {
+                    Gate disk = target.gate();
+                    runWithProgress(copy, 0, () -> disk.resize(wholeSectors(copy.read(input, growing(disk)))));
+                }
+            }
             case CopyPlace.Nowhere _ -> runWithProgress(copy, 0, () -> copy.read(input, FORGETTING));
-            case CopyPlace.Remote _, CopyPlace.Started _, CopyPlace.Local _ -> {
+            case CopyPlace.Remote _, CopyPlace.Started _, CopyPlace.Local _, CopyPlace.Quorum _ -> {
                 try (Opened target = CopyPlace.openTarget(to, 1, 0)) {
                     runWithProgress(copy, 0, () -> {
                         copy.read(input, Sink.of(target.gate(), options));
@@ -126,6 +140,27 @@ record CopyStreams(CopyOptions options, @Nullable String progress, boolean flush
             @Override
             public void zero(long offset, long length) {}
         };
+    }
+
+    /// Returns a sink for an empty disk, which it grows ahead of the data.
+    private static Sink growing(Gate disk) {
+        return new Sink() {
+            @Override
+            public void write(long offset, ByteBuffer bytes) throws IOException {
+                long end = offset + bytes.remaining();
+                if (end > disk.size()) {
+                    disk.resize(wholeSectors(end) + GROWTH_BYTES);
+                }
+                disk.write(offset, bytes, WriteFlag.NONE);
+            }
+
+            @Override
+            public void zero(long offset, long length) {}
+        };
+    }
+
+    private static long wholeSectors(long bytes) {
+        return (bytes + SECTOR_BYTES - 1) & -SECTOR_BYTES;
     }
 
     /// The zeroes at a stream's end are part of its length.

@@ -6,6 +6,7 @@ import dev.lockstep.block.format.Repair;
 import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option.Text;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
@@ -13,11 +14,16 @@ import dev.lockstep.block.qcow2.check.Qcow2Checker;
 import dev.lockstep.block.qed.QedChecker;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.JsonOptions;
+import dev.lockstep.image.QuorumTree;
+import dev.lockstep.image.QuorumVerification;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.math.BigDecimal;
 import java.math.RoundingMode;
+import java.util.Objects;
 import java.util.concurrent.Callable;
+import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Mixin;
 import picocli.CommandLine.Model.CommandSpec;
@@ -30,8 +36,8 @@ import picocli.CommandLine.Spec;
         description = {
             "Check an image's metadata, and optionally repair it.",
             "",
-            "If the image is a quorum, the data of all its children is compared first. With -r all, a sector that"
-                    + " differs is overwritten with the data of the majority.",
+            "If the image is a quorum, each child's own metadata is checked first, and then the data of all children"
+                    + " is compared. With -r all, outdated and outvoted sectors are overwritten.",
             "",
             "Exit status: 0 if the image is consistent, after any repair; 1 if the check failed; 2 if the"
                     + " image is corrupt or a repair lost data; 3 if it only has leaked clusters; 63 if the format "
@@ -82,40 +88,111 @@ final class CheckCommand implements Callable<Integer> {
             description = "Show the progress of comparing a quorum's children.")
     private boolean progress;
 
+    @Option(
+            names = "--prefer",
+            paramLabel = "CHILD",
+            description = "With -r all: keep this child's data where no majority of a quorum decides.")
+    private @Nullable String prefer;
+
+    /// @param result null if the format does not support checks
+    private record Checked(String format, @Nullable CheckResult result) {}
+
     @Override
     public Integer call() throws IOException {
-        boolean readOnly = repair == Repair.NONE;
-        Inherited inherited = Images.inherited(readOnly, cache, forceShare);
-        ImageSpec checked = repair == Repair.ALL ? image.spec() : QuorumCheck.withoutRewrites(image.spec());
-        Options quorum = QuorumCheck.find(Images.tree(checked, null));
-        if (progress && (quorum == null || output == OutputForm.JSON)) {
+        Inherited inherited = Images.inherited(repair == Repair.NONE, cache, forceShare);
+        Options tree = Images.tree(image.spec(), null);
+        boolean isQuorum = QuorumTree.find(tree) != null;
+        if (progress && (!isQuorum || output == OutputForm.JSON)) {
             throw new UsageError("--progress applies only to a quorum, and not with --output json");
         }
-        QuorumCheck votes = quorum == null
-                ? new QuorumCheck(0, 0)
-                : QuorumCheck.run(checked, quorum, inherited, repair == Repair.ALL, progress && !quiet);
+        if (prefer != null && (!isQuorum || repair != Repair.ALL)) {
+            throw new UsageError("--prefer applies only to a quorum, and requires -r all");
+        }
+        Options passive = QuorumTree.withoutRepairs(tree);
+        Checked checked = check(passive.equals(tree) ? image.spec() : specOf(passive), inherited, prefer);
+        CheckResult result = checked.result();
+        if (result == null) {
+            System.err.println(spec.qualifiedName() + ": This image format does not support checks");
+            return NOT_SUPPORTED;
+        }
+        if (!quiet) {
+            System.out.print(output == OutputForm.JSON ? JsonOutput.of(json(checked.format(), result)) : text(result));
+        }
+        return status(result);
+    }
+
+    private ImageSpec specOf(Options tree) throws IOException {
+        return new ImageSpec("json:" + JsonOptions.text(tree), null, false, image.objects());
+    }
+
+    /// Checks from the bottom up: the children of a quorum, their agreement, and then the format above them.
+    private Checked check(ImageSpec checked, Inherited inherited, @Nullable String preferred) throws IOException {
+        Options tree = Images.tree(checked, null);
+        QuorumTree quorum = QuorumTree.find(tree);
+        if (quorum == null) {
+            return checkFormat(checked, inherited);
+        }
+        CheckResult below = CheckResult.CLEAN;
+        for (Options child : quorum.children()) {
+            below = withFindings(below, checkChild(child, inherited));
+        }
+        var how = new QuorumVerification(repair == Repair.ALL, preferred, QuorumTree.isRaw(tree));
+        Inherited voting = inherited.withReadOnly(!how.repairs());
+        below = withFindings(below, QuorumCheck.run(specOf(quorum.options()), voting, how, progress && !quiet));
+        Checked above = checkFormat(checked, inherited);
+        return new Checked(
+                above.format(), withFindings(Objects.requireNonNullElse(above.result(), CheckResult.CLEAN), below));
+    }
+
+    /// A child that cannot be checked counts as corrupt, and does not keep the others from being checked.
+    private CheckResult checkChild(Options child, Inherited inherited) {
+        if (QuorumTree.isRaw(child) && QuorumTree.find(child) == null) {
+            return child.find("file") instanceof Options file ? checkChild(file, inherited) : CheckResult.CLEAN;
+        }
+        String name = child.find("file.filename") instanceof Text(String file) ? file : JsonOptions.text(child);
+        try {
+            CheckResult result = Objects.requireNonNullElse(
+                    check(specOf(child), inherited, null).result(), CheckResult.CLEAN);
+            if (status(result) != SOUND) {
+                System.err.printf(
+                        "The quorum child %s has %d errors and %d leaked clusters%n",
+                        name, result.corruptions() + result.checkErrors() + result.lost(), result.leaks());
+            }
+            return result;
+        } catch (IOException e) {
+            System.err.printf("ERROR cannot check the quorum child %s: %s%n", name, e.getMessage());
+            return new CheckResult(1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0);
+        }
+    }
+
+    /// Adds the errors and repairs of another layer to a result, but not that layer's statistics.
+    private static CheckResult withFindings(CheckResult result, CheckResult more) {
+        return new CheckResult(
+                result.corruptions() + more.corruptions(),
+                result.leaks() + more.leaks(),
+                result.checkErrors() + more.checkErrors(),
+                result.corruptionsFixed() + more.corruptionsFixed(),
+                result.leaksFixed() + more.leaksFixed(),
+                result.imageEndOffset(),
+                result.totalClusters(),
+                result.allocatedClusters(),
+                result.fragmentedClusters(),
+                result.compressedClusters(),
+                result.lost() + more.lost());
+    }
+
+    private Checked checkFormat(ImageSpec checked, Inherited inherited) throws IOException {
         try (ContainerFile container = ContainerFile.open(checked, inherited);
                 HeldImage held = new HeldImage(checked, container, inherited)) {
-            CheckResult result;
-            switch (container.format()) {
-                case "qcow2" -> result = Qcow2Checker.check(container.gate(), repair, System.err::println);
-                case "overlay" -> result = checkOverlay(container);
-                case "qed" -> result = QedChecker.check(container.gate(), repair, System.err::println);
+            CheckResult result = switch (container.format()) {
+                case "qcow2" -> Qcow2Checker.check(container.gate(), repair, System.err::println);
+                case "overlay" -> checkOverlay(container);
+                case "qed" -> QedChecker.check(container.gate(), repair, System.err::println);
                 case String format
-                when Formats.find(format) != null ->
-                    result = held.open().checker().check(repair, System.err::println);
-                case String _ when quorum != null -> result = CheckResult.CLEAN;
-                default -> {
-                    System.err.println(spec.qualifiedName() + ": This image format does not support checks");
-                    return NOT_SUPPORTED;
-                }
-            }
-            result = votes.addTo(result);
-            if (!quiet) {
-                System.out.print(
-                        output == OutputForm.JSON ? JsonOutput.of(json(container.format(), result)) : text(result));
-            }
-            return status(result);
+                when Formats.find(format) != null -> held.open().checker().check(repair, System.err::println);
+                default -> null;
+            };
+            return new Checked(container.format(), result);
         }
     }
 

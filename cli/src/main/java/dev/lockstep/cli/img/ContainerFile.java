@@ -13,6 +13,7 @@ import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
 import dev.lockstep.image.ImageSpec;
+import dev.lockstep.image.QuorumTree;
 import org.jspecify.annotations.Nullable;
 
 /// The file that contains an image, opened without a format driver. This allows inspecting an image
@@ -30,6 +31,7 @@ record ContainerFile(String format, String filename, Opened opened, Graph graph,
         String driver = tree.find("driver") instanceof Option.Text(String name) ? name : "";
         boolean formatted = driver.isEmpty() || Formats.isFormat(driver);
         Options held = formatted && tree.find("file") instanceof Options file ? file : tree;
+        QuorumTree.requireOneLayout(tree, inherited, Images.drivers(spec));
         Graph graph = new Graph();
         Opened opened = Images.drivers(spec).open(graph, held, inherited);
         Gate gate = graph.connect(opened.root(), inherited.readOnly());

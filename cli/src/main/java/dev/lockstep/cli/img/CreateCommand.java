@@ -26,6 +26,7 @@ import picocli.CommandLine.Parameters;
             "Examples:",
             "  lockstep img create -f qcow2 disk.qcow2 20G",
             "  lockstep img create -f qcow2 -b base.qcow2 -F qcow2 disk.qcow2",
+            "  lockstep img create -f qcow2 quorum:2/3:a.qcow2:b.qcow2:c.qcow2 20G",
             "  lockstep img create -f overlay -b base.raw -F raw disk.map"
         })
 final class CreateCommand implements Callable<Integer> {

@@ -83,7 +83,7 @@ public record BlockdevAmend(Names names, NodeCommands nodes, JobCommands jobs, U
         }
         Gate file = Objects.requireNonNull(image.children().get("file"));
         long place = whole ? 0 : PasswordChange.placeInQcow2(file);
-        ImageWork.start(jobs, asked.jobId(), "amend", List.of(image), () -> {
+        ImageWork.start(jobs, asked.jobId(), "amend", List.of(image), _ -> {
             Gate use = names.graph()
                     .connect(
                             image,

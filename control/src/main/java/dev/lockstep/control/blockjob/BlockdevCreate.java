@@ -281,7 +281,7 @@ public final class BlockdevCreate {
 
     private void create(Creation asked) throws QmpException {
         asked.options().check();
-        ImageWork.start(jobs, asked.jobId(), "create", List.of(), () -> create(asked.options()));
+        ImageWork.start(jobs, asked.jobId(), "create", List.of(), _ -> create(asked.options()));
     }
 
     private void create(CreateOptions asked) throws IOException {

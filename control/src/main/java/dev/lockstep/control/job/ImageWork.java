@@ -10,15 +10,16 @@ import dev.lockstep.block.job.OnError;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.util.Collection;
+import java.util.Set;
 
-/// The driver of a job that creates or amends an image in one step. The job remains until `job-dismiss`.
+/// The driver of a job that creates or amends an image, or maintains a quorum. The job remains until `job-dismiss`.
 ///
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record ImageWork(Step step) implements LiveWork {
-    /// The job's work, which cannot be interrupted.
+    /// The job's work, which can be paused and cancelled only where it calls [LiveJob#advance].
     public interface Step {
-        void run() throws IOException;
+        void run(LiveJob job) throws IOException;
     }
 
     /// Starts the job.
@@ -30,15 +31,15 @@ public record ImageWork(Step step) implements LiveWork {
         jobs.start(id, type, terms, new ImageWork(step), nodes);
     }
 
-    /// Whether the `block-job-*` commands and events apply to a job. They do not apply to create and amend jobs.
+    /// Whether the `block-job-*` commands and events apply to a job. They do not apply to the jobs of this driver.
     static boolean isOnDisk(LiveJob job) {
-        return !job.type().equals("create") && !job.type().equals("amend");
+        return !Set.of("create", "amend", "quorum-verify", "quorum-replace").contains(job.type());
     }
 
     @Override
     public void run(LiveJob job) throws BlockException {
         try {
-            step.run();
+            step.run(job);
         } catch (BlockException e) {
             throw e;
         } catch (IOException e) {

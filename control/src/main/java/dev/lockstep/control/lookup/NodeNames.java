@@ -10,6 +10,8 @@ import dev.lockstep.block.open.Formats;
 import dev.lockstep.block.open.ImageName;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.QuorumEdge;
+import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.image.Drivers;
 import dev.lockstep.image.ImageText;
 import dev.lockstep.image.JsonOptions;
@@ -143,6 +145,11 @@ public final class NodeNames {
         return shown(node).children().isEmpty() && !plain(node).isEmpty()
                 ? plain(node)
                 : "json:" + JsonOptions.text(describeAsImage(node));
+    }
+
+    /// The options that open a node's content as the child of another, in any directory.
+    public Options asChild(Node node) {
+        return describe(node, true, 0);
     }
 
     /// Describes the content of each disk that a filter watches, by the filter's name.
@@ -280,10 +287,27 @@ public final class NodeNames {
                 tree = tree.with(role, describe(required(node, role), lasting, depth + 1));
             }
         }
+        if (node.bare() instanceof QuorumDevice quorum) {
+            for (QuorumEdge edge : QuorumEdge.of(quorum)) {
+                Options missing = edge.options();
+                if (missing != null && !node.children().containsKey(edge.role())) {
+                    copies.add(lasting ? withAbsolutePath(missing) : missing);
+                }
+            }
+        }
         if (node.reference("backing") != null && child(node, "backing") == null) {
             tree = tree.with("backing", new Option.Nothing());
         }
         return copies.isEmpty() ? tree : tree.with("children", new Option.Items(copies));
+    }
+
+    private static Options withAbsolutePath(Options image) {
+        if (image.find("file") instanceof Options file) {
+            return image.with("file", withAbsolutePath(file));
+        }
+        return image.find("filename") instanceof Option.Text(String name) && !ImageName.hasProtocol(name)
+                ? image.with("filename", Path.of(name).toAbsolutePath().toString())
+                : image;
     }
 
     /// The options that affect a node's content, without its driver and children.

@@ -17,7 +17,9 @@ import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.QuorumEdge;
 import dev.lockstep.block.open.Registry;
+import dev.lockstep.block.quorum.QuorumDevice;
 import dev.lockstep.control.bitmap.BitmapActions;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
@@ -35,6 +37,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -175,8 +178,19 @@ public final class NodeCommands {
         return policies;
     }
 
-    private Options described(Node node) {
-        return opened.getOrDefault(node.name(), Options.EMPTY);
+    /// Returns the options with which a node was opened; empty if they are unknown.
+    public Options described(Node node) {
+        Options known = opened.get(node.name());
+        if (known != null) {
+            return known;
+        }
+        // A quorum opens a child itself when it reconnects or replaces it.
+        return graph.nodes().stream()
+                .flatMap(each ->
+                        each.bare() instanceof QuorumDevice quorum ? QuorumEdge.of(quorum).stream() : Stream.empty())
+                .flatMap(edge -> Stream.ofNullable(edge.openedNodes().get(node)))
+                .findFirst()
+                .orElse(Options.EMPTY);
     }
 
     /// The file names of the nodes as they are now.
@@ -248,6 +262,9 @@ public final class NodeCommands {
     /// Records the options of an open node.
     public void describe(Node node, Options options) {
         opened.put(node.name(), options);
+        if (node.bare() instanceof QuorumDevice quorum) {
+            QuorumEdge.setReopener(quorum, new ChildReopener(graph, this));
+        }
         onOpen.accept(node);
     }
 

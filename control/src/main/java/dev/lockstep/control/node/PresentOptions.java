@@ -4,9 +4,12 @@ import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
 import dev.lockstep.block.open.Option;
 import dev.lockstep.block.open.Options;
+import dev.lockstep.block.open.QuorumEdge;
+import dev.lockstep.block.quorum.QuorumDevice;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
@@ -33,6 +36,15 @@ record PresentOptions(Graph graph, Function<Node, Options> described, Set<Node> 
                 present.put(role, child(child));
             }
         });
+        if (node.bare() instanceof QuorumDevice quorum) {
+            // A missing child has no edge, and the edge of a reconnected one is the last.
+            Map<String, Option> open = lists.getOrDefault("children", Map.of());
+            Map<String, Option> all = new LinkedHashMap<>();
+            QuorumEdge.of(quorum)
+                    .forEach(edge -> all.put(edge.role(), Objects.requireNonNullElse(edge.options(), Options.EMPTY)));
+            all.putAll(open);
+            lists.put("children", all);
+        }
         lists.forEach((name, children) -> present.put(name, new Option.Items(List.copyOf(children.values()))));
         return new Options(present);
     }

@@ -14,6 +14,7 @@ import dev.lockstep.control.lookup.Names;
 import dev.lockstep.control.node.NodeCommands;
 import dev.lockstep.control.node.NodeReport;
 import dev.lockstep.control.node.ReplicationCommands;
+import dev.lockstep.control.quorum.QuorumReport;
 import dev.lockstep.metrics.DiskHealth;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;
@@ -88,18 +89,14 @@ public final class StatisticsCommands {
                 Command.query(
                         DiskHealth.COMMAND,
                         "Checks each export: it is healthy if it can be read and its last write and flush"
-                                + " succeeded. One that is not also has `error`. A damaged child of a quorum is listed too, as is a `replication` node without redundancy. QEMU has no such command.",
+                                + " succeeded. One that is not also has `error`. Each problem of a quorum is listed too, as is a `replication` node without redundancy. QEMU has no such command.",
                         _ -> health.check(names.exports().entries().stream()
                                         .filter(export -> !export.isEnding())
                                         .map(export -> new DiskHealth.Exported(
                                                 export.id(), export.edge(), export.statistics()))
                                         .toList())
                                 .addAll(ReplicationCommands.unhealthy(names.graph()))
-                                .addAll(new QuorumReport(names.graph()).damage())),
-                Command.query(
-                        "query-quorum",
-                        "Lists the children of all quorums, with their faults and their damaged and repaired bytes. QEMU has no such command.",
-                        _ -> new QuorumReport(names.graph()).children()),
+                                .addAll(new QuorumReport(names.graph()).problems())),
                 Command.action(
                         "block-latency-histogram-set",
                         "Sets the latency histograms that query-blockstats reports for a device or export.",

@@ -1,6 +1,5 @@
-package dev.lockstep.cli.copy;
+package dev.lockstep.cli.common;
 
-import dev.lockstep.cli.common.UsageError;
 import java.io.IOException;
 import java.io.PrintStream;
 import java.nio.file.Files;
@@ -12,9 +11,9 @@ import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Reports the progress of a copy: as a bar on standard error, or as `N/100` lines on a file descriptor.
-final class CopyProgress implements AutoCloseable {
+public final class CopyProgress implements AutoCloseable {
     /// The value that selects a progress bar instead of a file descriptor.
-    static final String BAR = "bar";
+    public static final String BAR = "bar";
 
     private static final int PERIOD_MILLIS = 200;
     private static final int WHOLE = 100;
@@ -40,7 +39,8 @@ final class CopyProgress implements AutoCloseable {
     ///
     /// @param where [#BAR], the number of an open descriptor, or null for no report
     /// @param total the number of bytes, or 0 if it is unknown
-    static @Nullable CopyProgress start(@Nullable String where, LongSupplier done, long total) throws IOException {
+    public static @Nullable CopyProgress start(@Nullable String where, LongSupplier done, long total)
+            throws IOException {
         if (where == null) {
             return null;
         }
@@ -52,7 +52,7 @@ final class CopyProgress implements AutoCloseable {
     }
 
     /// Validates the argument of `--progress` before the copy begins.
-    static void check(@Nullable String where) {
+    public static void check(@Nullable String where) {
         if (where != null && !where.equals(BAR) && !(where.matches("[0-9]{1,9}") && Files.exists(descriptor(where)))) {
             throw new UsageError("--progress=%s is not an open file descriptor".formatted(where));
         }
@@ -87,7 +87,7 @@ final class CopyProgress implements AutoCloseable {
     }
 
     /// Reports 100 %.
-    void complete() throws InterruptedException {
+    public void complete() throws InterruptedException {
         stop();
         report(WHOLE);
     }

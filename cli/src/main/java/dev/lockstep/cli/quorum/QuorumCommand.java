@@ -1,0 +1,204 @@
+package dev.lockstep.cli.quorum;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.backup.Interruption;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.qmp.Json;
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Mixin;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep quorum` and its subcommands.
+@Command(
+        name = "quorum",
+        description = {
+            "Show the state of a quorum's copies, verify them, and replace one.",
+            "",
+            "A quorum serves several copies of a disk, its children, as one. Every command that opens an image accepts"
+                    + " the name quorum:THRESHOLD/TOTAL[,OPTION...]:CHILD:..., where a child is a file, a block device"
+                    + " or an NBD URI. The options are repair, resync, read-pattern=fifo, state=PATH and"
+                    + " io-timeout=SECONDS.",
+            "",
+            "The commands below take the monitor of a running server, or the name of a quorum that is not in use."
+        },
+        subcommands = {QuorumCommand.Status.class, QuorumCommand.Verify.class, QuorumCommand.Replace.class},
+        footer = {
+            "",
+            "Examples:",
+            "  lockstep img create -f raw quorum:2/3:a.raw:b.raw:c.raw 20G",
+            "  lockstep nbd -f raw -t --monitor unix:qmp.sock quorum:2/3,repair:a.raw:b.raw:c.raw",
+            "  lockstep quorum status --monitor unix:qmp.sock",
+            "  lockstep quorum replace --monitor unix:qmp.sock b.raw d.raw"
+        })
+public final class QuorumCommand implements Callable<Integer> {
+    private static final String NAME_HELP = "The name of a quorum that is not in use. Omit it for a running server.";
+    private static final String EXIT_HELP =
+            "Exit status: 0 if all children are healthy; 2 if the quorum needs attention; 1 if the command failed.";
+
+    @Override
+    public Integer call() {
+        throw new UsageError("missing subcommand: status, verify or replace");
+    }
+
+    /// `lockstep quorum status`.
+    @Command(
+            name = "status",
+            description = {"Show each child's state, without comparing or changing data.", "", EXIT_HELP},
+            footer = {
+                "",
+                "Examples:",
+                "  lockstep quorum status --monitor unix:qmp.sock",
+                "  lockstep quorum status quorum:2/3:a.raw:b.raw:c.raw"
+            })
+    static final class Status implements Callable<Integer> {
+        @Mixin
+        private QuorumArguments arguments = new QuorumArguments();
+
+        @Parameters(arity = "0..1", paramLabel = "QUORUM", description = NAME_HELP)
+        private @Nullable String name;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            try (QuorumSession session = arguments.open(name, true, null)) {
+                ArrayNode quorums = session.quorums();
+                System.out.println(
+                        arguments.isJson()
+                                ? Json.text(quorums)
+                                : quorums.valueStream().map(QuorumText::status).collect(Collectors.joining("\n\n")));
+                return exitStatus(quorums.valueStream().allMatch(QuorumCommand::isHealthy));
+            }
+        }
+    }
+
+    /// `lockstep quorum verify`.
+    @Command(
+            name = "verify",
+            description = {
+                "Compare all data of the children, and optionally repair it.",
+                "",
+                "Clients continue meanwhile. Ctrl-C cancels the comparison.",
+                "",
+                EXIT_HELP
+            },
+            footer = {
+                "",
+                "Examples:",
+                "  lockstep quorum verify --monitor unix:qmp.sock --repair",
+                "  lockstep quorum verify --repair --prefer a.raw quorum:2/3:a.raw:b.raw:c.raw"
+            })
+    static final class Verify implements Callable<Integer> {
+        @Option(names = "--repair", description = "Overwrite outdated and outvoted data.")
+        private boolean repair;
+
+        @Option(
+                names = "--prefer",
+                paramLabel = "CHILD",
+                description =
+                        "With --repair: keep this child's data where no majority decides. The other versions are lost.")
+        private @Nullable String prefer;
+
+        @Mixin
+        private QuorumArguments arguments = new QuorumArguments();
+
+        @Parameters(arity = "0..1", paramLabel = "QUORUM", description = NAME_HELP)
+        private @Nullable String name;
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            if (prefer != null && !repair) {
+                throw new UsageError("--prefer requires --repair");
+            }
+            try (Interruption _ = new Interruption();
+                    QuorumSession session = arguments.open(name, !repair, prefer)) {
+                ObjectNode request = Json.object().put("repair", repair).put("raw", arguments.isRaw());
+                if (prefer != null) {
+                    request.put("prefer", session.child(prefer));
+                }
+                JsonNode quorum = session.runJob("quorum-verify", request, !arguments.isJson());
+                long undecided =
+                        quorum.path("last-verify").path("undecided-bytes").asLong();
+                boolean agrees = isHealthy(quorum) && undecided == 0;
+                System.out.println(
+                        arguments.isJson()
+                                ? Json.text(quorum)
+                                : QuorumText.status(quorum) + "\n" + QuorumText.verdict(agrees, undecided));
+                return exitStatus(agrees);
+            }
+        }
+    }
+
+    /// `lockstep quorum replace`.
+    @Command(
+            name = "replace",
+            description = {
+                "Copy the disk to a new child, and then remove an old one.",
+                "",
+                "Clients continue meanwhile. Ctrl-C cancels the copy and keeps the old child. At the end the command"
+                        + " prints the name with which to start the quorum from then on."
+            },
+            footer = {
+                "",
+                "Examples:",
+                "  lockstep quorum replace --monitor unix:qmp.sock b.raw nbd://host/b",
+                "  lockstep quorum replace quorum:2/3:a.raw:b.raw:c.raw b.raw d.raw"
+            })
+    static final class Replace implements Callable<Integer> {
+        @Option(names = "--force", description = "Overwrite NEW although it contains data.")
+        private boolean force;
+
+        @Mixin
+        private QuorumArguments arguments = new QuorumArguments();
+
+        @Parameters(
+                arity = "2..3",
+                paramLabel = "[QUORUM] OLD NEW",
+                hideParamSyntax = true,
+                description = "The name of the quorum, unless a server is using it; the child to remove; and the new"
+                        + " file, block device, NBD URI or json: name. A missing file is created. NEW may equal OLD.")
+        private List<String> operands = List.of();
+
+        @Override
+        public Integer call() throws IOException, InterruptedException {
+            if (operands.size() > 3) {
+                throw new UsageError("too many arguments: write [QUORUM] OLD NEW");
+            }
+            String old = operands.get(operands.size() - 2);
+            String next = operands.getLast();
+            try (Interruption _ = new Interruption();
+                    QuorumSession session =
+                            arguments.open(operands.size() == 3 ? operands.getFirst() : null, false, null)) {
+                String child = session.child(old);
+                ObjectNode request = Json.object()
+                        .put("child", child)
+                        .put("target", next.equals(old) ? child : session.path(next))
+                        .put("force", force);
+                JsonNode quorum = session.runJob("quorum-replace", request, !arguments.isJson());
+                if (!arguments.isJson() && !isHealthy(quorum)) {
+                    System.out.println(QuorumText.status(quorum));
+                }
+                System.out.println(
+                        arguments.isJson()
+                                ? Json.text(quorum)
+                                : "Replaced %s with %s. From now on, start the quorum as:%n  %s"
+                                        .formatted(old, next, QuorumText.name(quorum)));
+                return 0;
+            }
+        }
+    }
+
+    private static boolean isHealthy(JsonNode quorum) {
+        return quorum.path("healthy").asBoolean();
+    }
+
+    private static int exitStatus(boolean healthy) {
+        return healthy ? 0 : 2;
+    }
+}

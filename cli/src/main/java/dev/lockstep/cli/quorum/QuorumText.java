@@ -1,0 +1,57 @@
+package dev.lockstep.cli.quorum;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.cli.common.AnswerTable;
+import dev.lockstep.qmp.Json;
+import java.util.ArrayList;
+import java.util.List;
+
+/// Formats an entry of `quorum-status` for a terminal.
+final class QuorumText {
+    private QuorumText() {}
+
+    /// Returns a heading, the table of the children, and a line for each problem.
+    static String status(JsonNode quorum) {
+        ArrayNode rows = Json.array();
+        List<String> notes = new ArrayList<>();
+        for (JsonNode child : quorum.path("children")) {
+            String name = child.path("filename").asText();
+            ObjectNode row = rows.addObject().put("child", name);
+            for (String key : List.of("state", "faults", "damaged-bytes", "outdated-bytes", "repaired-bytes")) {
+                row.set(key, child.path(key));
+            }
+            if (child.has("problem")) {
+                notes.add(name + ": " + child.path("problem").asText());
+            }
+        }
+        quorum.path("state-problems").forEach(problem -> notes.add(problem.asText()));
+        notes.add("State files: " + quorum.path("state-files").size());
+        String node = quorum.path("node-name").asText();
+        return "Quorum%s: %s, threshold %s of %d%n%s%n%s"
+                .formatted(
+                        node.startsWith("#") ? "" : " " + node,
+                        quorum.path("healthy").asBoolean() ? "healthy" : "degraded",
+                        quorum.path("vote-threshold"),
+                        rows.size(),
+                        AnswerTable.table(rows),
+                        String.join("\n", notes));
+    }
+
+    /// Returns the last line of a verification.
+    static String verdict(boolean agrees, long undecidedBytes) {
+        if (undecidedBytes > 0) {
+            return ("%d bytes have no majority and were not changed. Choose their data with --repair --prefer CHILD,"
+                            + " or restore a backup.")
+                    .formatted(undecidedBytes);
+        }
+        return agrees ? "All children agree." : "The problems above remain.";
+    }
+
+    /// Returns the quorum's name, quoted for a shell if necessary.
+    static String name(JsonNode quorum) {
+        String name = quorum.path("name").asText();
+        return name.matches("[\\w/:,.=+-]+") ? name : "'" + name.replace("'", "'\\''") + "'";
+    }
+}

@@ -1,0 +1,76 @@
+package dev.lockstep.control.quorum;
+
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.quorum.ChildStatus;
+import dev.lockstep.block.quorum.QuorumDevice;
+import dev.lockstep.qmp.Json;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Locale;
+import org.jspecify.annotations.Nullable;
+
+/// Reports the children of the quorums in a graph.
+///
+/// @hidden
+@SuppressWarnings("InvalidBlockTag")
+public record QuorumReport(Graph graph) {
+    /// Returns the reply of `query-quorum`.
+    ArrayNode children() {
+        ArrayNode all = Json.array();
+        for (Node node : graph.nodes()) {
+            if (node.bare() instanceof QuorumDevice quorum) {
+                quorum.status().forEach(child -> all.add(child(node, child)));
+            }
+        }
+        return all;
+    }
+
+    /// Returns an entry of `query-quorum`.
+    public ObjectNode child(Node quorum, ChildStatus status) {
+        ObjectNode entry = Json.object()
+                .put("quorum", quorum.name())
+                .put("node-name", status.child().currentName(graph))
+                .put("filename", status.name())
+                .put("faults", status.faults())
+                .put("damaged-bytes", status.damagedBytes())
+                .put("repaired-bytes", status.repairedBytes())
+                .put("outdated-bytes", status.outdatedBytes())
+                .put("state", status.state().name().toLowerCase(Locale.ROOT).replace('_', '-'));
+        return status.problem() == null ? entry : entry.put("problem", status.problem());
+    }
+
+    /// Returns the state of a quorum and its children, for `quorum-status`.
+    ObjectNode quorum(Node node, QuorumDevice quorum) {
+        List<ChildStatus> children = quorum.status();
+        List<String> problems = quorum.stateProblems();
+        ObjectNode entry = Json.object()
+                .put("node-name", node.name())
+                .put("healthy", problems.isEmpty() && children.stream().allMatch(child -> child.problem() == null))
+                .put("vote-threshold", quorum.options().threshold());
+        children.stream().map(child -> child(node, child)).forEach(entry.putArray("children")::add);
+        quorum.stateFiles().stream().map(Path::toString).forEach(entry.putArray("state-files")::add);
+        problems.forEach(entry.putArray("state-problems")::add);
+        return entry;
+    }
+
+    /// Returns an entry of `query-disk-health` for each problem of a child or of a state file.
+    public ArrayNode problems() {
+        ArrayNode all = Json.array();
+        for (Node node : graph.nodes()) {
+            if (node.bare() instanceof QuorumDevice quorum) {
+                quorum.status().forEach(child -> add(all, child.name(), child.problem()));
+                quorum.stateProblems().forEach(problem -> add(all, node.name(), problem));
+            }
+        }
+        return all;
+    }
+
+    private static void add(ArrayNode all, String device, @Nullable String problem) {
+        if (problem != null) {
+            all.addObject().put("device", device).put("healthy", false).put("error", problem);
+        }
+    }
+}

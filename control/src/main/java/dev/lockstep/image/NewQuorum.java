@@ -1,0 +1,115 @@
+package dev.lockstep.image;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.open.Inherited;
+import dev.lockstep.block.open.Option;
+import dev.lockstep.block.open.OptionReader;
+import dev.lockstep.block.quorum.StateFiles;
+import dev.lockstep.block.replication.UncommittedWrites;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+
+/// Prepares the children of a quorum for a new image.
+record NewQuorum(QuorumTree quorum, Inherited inherited) {
+    private List<NewFile> children() throws BlockException {
+        return quorum.children().stream()
+                .map(child -> new NewFile("", child, inherited))
+                .toList();
+    }
+
+    /// Whether all children are files that can have any size.
+    boolean isResizable() throws IOException {
+        for (NewFile child : children()) {
+            if (!child.isBareFile()) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    /// Creates the missing children, empties all of them and deletes their state. Nothing is changed unless every
+    /// child can be opened for writing, which fails while it is in use.
+    NewFile.Undoing create(NewImage image) throws IOException {
+        Drivers.all().check(quorum.options(), inherited);
+        long _ = new OptionReader("the quorum", quorum.options())
+                .number("vote-threshold", 1, children().size(), 1);
+        List<NewFile.Undoing> created = new ArrayList<>();
+        NewFile.Undoing undoing = () -> {
+            for (NewFile.Undoing each : created) {
+                each.run();
+            }
+        };
+        try {
+            for (NewFile child : children()) {
+                created.add(child.createChildIfMissing());
+            }
+            openAndEmpty(children(), new ArrayList<>(), image instanceof NewRaw raw ? raw.bytes() : 0);
+            return undoing;
+        } catch (IOException e) {
+            undoing.run();
+            throw e;
+        }
+    }
+
+    /// Opens the children after those in `open`, and empties all while it holds their locks.
+    private void openAndEmpty(List<NewFile> children, List<Gate> open, long neededBytes) throws IOException {
+        if (open.size() < children.size()) {
+            try (OpenImage next = children.get(open.size()).open()) {
+                open.add(next.connect(false));
+                openAndEmpty(children, open, neededBytes);
+            }
+            return;
+        }
+        List<Gate> fixed = new ArrayList<>();
+        for (int index = 0; index < open.size(); index++) {
+            if (!children.get(index).isBareFile()) {
+                fixed.add(open.get(index));
+            } else if (open.get(index).size() > 0) {
+                UncommittedWrites.requireNone(open.get(index));
+            }
+        }
+        long bytes = commonSize(fixed, neededBytes);
+        deleteState(children);
+        for (Gate child : open) {
+            if (fixed.contains(child)) {
+                child.zero(0, bytes, WriteFlag.UNMAP);
+            } else {
+                child.resize(0);
+                child.resize(bytes);
+            }
+        }
+    }
+
+    /// Returns the size of the children that cannot be resized, or 0 if there are none.
+    private static long commonSize(List<Gate> fixed, long neededBytes) throws IOException {
+        long bytes = fixed.stream().mapToLong(Gate::size).max().orElse(0);
+        for (Gate child : fixed) {
+            if (child.capabilities().readOnly()) {
+                throw new IOException("cannot create the quorum: %s is read-only".formatted(child.description()));
+            }
+            if (child.size() < Math.max(bytes, neededBytes)) {
+                throw new IOException("cannot create the quorum: %s has only %d of the %d bytes, and its size is fixed"
+                        .formatted(child.description(), child.size(), Math.max(bytes, neededBytes)));
+            }
+        }
+        return bytes;
+    }
+
+    private void deleteState(List<NewFile> children) throws IOException {
+        List<Path> files = new ArrayList<>();
+        if (quorum.options().find("state") instanceof Option.Text(String state) && !state.matches("on|off")) {
+            files.add(Path.of(state));
+        }
+        for (NewFile child : children) {
+            Path image = child.path();
+            if (image != null) {
+                files.add(StateFiles.beside(image));
+            }
+        }
+        StateFiles.delete(files);
+    }
+}
