@@ -324,6 +324,26 @@ class QuorumCommandsTest {
         assertArrayEquals(kept, read("x"));
     }
 
+    @Slow
+    @Test
+    void a_repair_continues_without_a_child_that_hangs() throws Exception {
+        Daemon daemon = serve("qmp");
+        daemon.execute(
+                "blockdev-add",
+                QuorumTree.child(expand(NAME)).with("node-name", "q").with("io-timeout", "2"));
+        Gate hung = Objects.requireNonNull(daemon.graph().node("q"))
+                .children()
+                .values()
+                .iterator()
+                .next();
+        hung.shut();
+        try {
+            expect(2, "offline", "quorum verify --repair" + MONITOR);
+        } finally {
+            hung.open();
+        }
+    }
+
     /// Returns the arguments that select the quorum, and starts its server if it is to be running.
     private String select(boolean running) throws Exception {
         if (running) {

@@ -1,5 +1,6 @@
 package dev.lockstep.image;
 
+import dev.lockstep.block.AbandonableCalls;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.probe.ImageFormat;
 import dev.lockstep.block.filter.salvage.SalvageDevice;
@@ -7,7 +8,9 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.quorum.ChildStatus;
 import dev.lockstep.block.quorum.Progress;
 import dev.lockstep.block.quorum.QuorumDevice;
+import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
@@ -19,6 +22,8 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 @SuppressWarnings("InvalidBlockTag")
 public record QuorumVerification(boolean repairs, @Nullable String prefer, boolean isRaw) {
+    private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(3);
+
     /// Runs the comparison. The findings for each child are then in [QuorumDevice#status()].
     ///
     /// @return the number of bytes for which the right data is unknown
@@ -56,15 +61,27 @@ public record QuorumVerification(boolean repairs, @Nullable String prefer, boole
     }
 
     /// Whether the children hold an image format, so that the vote covers the format's tables.
-    private static boolean storesMetadata(QuorumDevice quorum) throws BlockException {
+    private static boolean storesMetadata(QuorumDevice quorum) {
         for (ChildStatus child : quorum.status()) {
-            if (child.state() != ChildStatus.State.FAILED && child.state() != ChildStatus.State.OFFLINE) {
-                Gate readable = new Gate(new SalvageDevice(child.child().gate(), _ -> {}));
-                if (ImageFormat.probe(readable, "") != ImageFormat.RAW) {
-                    return true;
-                }
+            if (child.state() != ChildStatus.State.FAILED
+                    && child.state() != ChildStatus.State.OFFLINE
+                    && mayHaveFormat(child.child().gate())) {
+                return true;
             }
         }
         return false;
+    }
+
+    /// A child that hangs is not known to be raw.
+    private static boolean mayHaveFormat(Gate child) {
+        AtomicBoolean hasFormat = new AtomicBoolean();
+        Gate readable = new Gate(new SalvageDevice(child, _ -> {}));
+        try {
+            new AbandonableCalls()
+                    .run(PROBE_TIMEOUT, () -> hasFormat.set(ImageFormat.probe(readable, "") != ImageFormat.RAW));
+            return hasFormat.get();
+        } catch (BlockException _) {
+            return true;
+        }
     }
 }
