@@ -90,9 +90,9 @@ final class ChildIo {
             voter.damaged.clear();
             voter.isChanged = !isBlank;
         });
-        LOG.warn(
-                "quorum child {} is new, or another program has modified it; it has no vote until it is in sync",
-                voter);
+        if (!voter.image.identity().isEmpty() || !store.isStarted()) {
+            LOG.warn("quorum child {} is new or was modified, and has no vote until it is in sync", voter);
+        }
         onFault.run();
     }
 

@@ -114,6 +114,16 @@ public final class QuorumDevice implements BlockDevice, Resizable {
         io.listener = listener;
     }
 
+    /// Returns the status of one of the [#children].
+    ///
+    /// @hidden
+    public ChildStatus status(QuorumChild child) {
+        return status().stream()
+                .filter(it -> it.child().equals(child))
+                .findFirst()
+                .orElseThrow();
+    }
+
     /// Returns the status of each child. It does not block.
     ///
     /// @hidden

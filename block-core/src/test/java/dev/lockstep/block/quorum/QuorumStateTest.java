@@ -17,6 +17,7 @@ import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
 import dev.lockstep.block.open.Option;
@@ -36,7 +37,9 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
+import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -328,14 +331,50 @@ class QuorumStateTest {
         assertEquals(2, read(start(FIFO, "ab"), 0));
     }
 
-    @Test
-    @Slow
-    void the_late_write_of_a_hung_child_does_not_undo_a_newer_one() throws IOException {
+    private List<SimulatedDrive> drives() throws IOException {
         List<SimulatedDrive> drives = new ArrayList<>();
         for (String name : List.of("x", "y", "z")) {
             drives.add(new SimulatedDrive(
                     directory.resolve(name), SIZE, new AtomicLong(Long.MAX_VALUE), Duration.ofMinutes(5)));
         }
+        return drives;
+    }
+
+    @Test
+    void a_child_that_reconnects_to_an_empty_image_serves_no_read() throws IOException {
+        List<SimulatedDrive> drives = drives();
+        try (QuorumDevice quorum = SimulatedDrive.quorum(QuorumSettings.withoutState(QuorumOptions.fifo(1)), drives)) {
+            write(quorum, SIZE / 2, 1);
+            drives.getFirst().image.cached = new MemoryDevice(SIZE);
+            drives.forEach(it -> it.reconnections.incrementAndGet());
+
+            assertEquals(1, read(quorum, SIZE / 2));
+            assertEquals(List.of(State.OUTDATED, State.IN_SYNC, State.IN_SYNC), states(quorum));
+        }
+    }
+
+    @Test
+    @Slow
+    void a_pause_of_all_drives_takes_none_offline() throws Exception {
+        List<SimulatedDrive> drives = drives();
+        var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
+        try (QuorumDevice quorum = SimulatedDrive.quorum(settings, drives)) {
+            drives.forEach(it -> it.set(SimulatedDrive.Fault.HUNG));
+            var verification = new FutureTask<>(() -> quorum.verify(false, null, (_, _) -> {}));
+            assertFalse(Thread.startVirtualThread(verification)
+                    .join(settings.ioTimeout().multipliedBy(2)));
+
+            drives.forEach(it -> it.set(SimulatedDrive.Fault.NONE));
+
+            assertEquals(0, verification.get());
+            assertEquals(Set.of(State.IN_SYNC), Set.copyOf(states(quorum)));
+        }
+    }
+
+    @Test
+    @Slow
+    void the_late_write_of_a_hung_child_does_not_undo_a_newer_one() throws IOException {
+        List<SimulatedDrive> drives = drives();
         SimulatedDrive hung = drives.getFirst();
         var settings = new QuorumSettings(QuorumOptions.voting(2), true, true, Duration.ofSeconds(2), true, null, null);
         try (QuorumDevice quorum = SimulatedDrive.quorum(settings, drives)) {

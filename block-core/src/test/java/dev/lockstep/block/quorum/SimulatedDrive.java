@@ -8,6 +8,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
@@ -32,7 +33,7 @@ import java.util.concurrent.locks.ReentrantLock;
 /// A drive with a volatile cache, which holds one child and its state file. Thread-safe.
 ///
 /// The data is in memory. The real files only give the child its identity and the state its lock.
-final class SimulatedDrive implements ChildSource {
+final class SimulatedDrive implements ChildSource, Abortable {
     enum Fault {
         NONE,
         /// The image cannot be written, but the state file, which is allocated, can.
@@ -46,6 +47,7 @@ final class SimulatedDrive implements ChildSource {
     final Path path;
     final Contents image;
     final AtomicInteger hungRequests = new AtomicInteger();
+    final AtomicLong reconnections = new AtomicLong();
     volatile Fault fault = Fault.NONE;
 
     private final Contents state = new Contents(1 << 20);
@@ -162,6 +164,21 @@ final class SimulatedDrive implements ChildSource {
     @Override
     public boolean close() {
         return true;
+    }
+
+    @Override
+    public Abortable remote() {
+        return this;
+    }
+
+    @Override
+    public void abort(BlockException cause) {
+        reset();
+    }
+
+    @Override
+    public long reconnections() {
+        return reconnections.get();
     }
 
     /// An open file.
