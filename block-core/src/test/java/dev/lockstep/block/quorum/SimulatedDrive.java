@@ -8,6 +8,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Abortable;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
@@ -32,7 +33,7 @@ import java.util.concurrent.locks.ReentrantLock;
 /// A drive with a volatile cache, which holds one child and its state file. Thread-safe.
 ///
 /// The data is in memory. The real files only give the child its identity and the state its lock.
-final class SimulatedDrive implements ChildSource {
+final class SimulatedDrive implements ChildSource, Abortable {
     enum Fault {
         NONE,
         /// The image cannot be written, but the state file, which is allocated, can.
@@ -45,8 +46,8 @@ final class SimulatedDrive implements ChildSource {
 
     final Path path;
     final Contents image;
-    final AtomicLong writtenBytes = new AtomicLong();
     final AtomicInteger hungRequests = new AtomicInteger();
+    final AtomicLong reconnections = new AtomicLong();
     volatile Fault fault = Fault.NONE;
 
     private final Contents state = new Contents(1 << 20);
@@ -58,7 +59,7 @@ final class SimulatedDrive implements ChildSource {
 
     /// A file.
     final class Contents {
-        final MemoryDevice cached;
+        volatile MemoryDevice cached;
 
         /// The versions that each sector has had since the last flush, before its present one.
         private final Map<Long, List<ByteBuffer>> earlier = new TreeMap<>();
@@ -124,7 +125,7 @@ final class SimulatedDrive implements ChildSource {
     void exchange() throws IOException {
         for (Contents file : List.of(image, state)) {
             file.earlier.clear();
-            file.cached.discard(0, file.cached.size());
+            file.cached = new MemoryDevice(file.cached.size());
         }
         Path fresh = Files.setLastModifiedTime(Files.createFile(path.resolveSibling("new")), FileTime.fromMillis(0));
         Files.move(fresh, path, StandardCopyOption.REPLACE_EXISTING);
@@ -163,6 +164,21 @@ final class SimulatedDrive implements ChildSource {
     @Override
     public boolean close() {
         return true;
+    }
+
+    @Override
+    public Abortable remote() {
+        return this;
+    }
+
+    @Override
+    public void abort(BlockException cause) {
+        reset();
+    }
+
+    @Override
+    public long reconnections() {
+        return reconnections.get();
     }
 
     /// An open file.
@@ -217,7 +233,6 @@ final class SimulatedDrive implements ChildSource {
                 if (file.equals(image) && fault == Fault.FULL) {
                     throw new BlockException(Kind.NO_SPACE, name() + " is full");
                 }
-                writtenBytes.addAndGet(file.equals(image) ? source.remaining() : 0);
                 file.write(offset, source);
             });
         }
