@@ -50,6 +50,7 @@ final class CheckedBlocks {
         this.checksums = store.checksums;
         this.ledger = store.ledger;
         drive = new DriveReader(store::hasFlushFailed, System::nanoTime);
+        ledger.runs(Entry.UNREADABLE).forEach(run -> drive.suspect(run.first()));
     }
 
     /// Returns one block of a buffer, counted from its position.
