@@ -73,7 +73,7 @@ class PairChecksumsTest {
     void crashAll() throws IOException {
         for (String host : List.of(PRIMARY, SECONDARY)) {
             if (nodes.containsKey(host)) {
-                nodes.remove(host).crash();
+                Objects.requireNonNull(nodes.remove(host)).crash();
             }
         }
     }

@@ -164,7 +164,8 @@ class SecondaryNodeTest {
         primary.write(2, 0, 4096);
         for (int sync = 0; sync < 2; sync++) {
             primary.crash();
-            await().atMost(TIMEOUT).until(() -> node.status().state() != State.RUNNING);
+            State disconnected = sync == 0 ? State.DEGRADED : State.INCONSISTENT;
+            await().atMost(TIMEOUT).until(() -> node.status().state() == disconnected);
             primary.join(SyncMode.FULL, false);
             assertEquals(State.SYNCING, node.status().state());
             primary.write(3 + sync, 512 << 10, 1 << 20);
