@@ -37,6 +37,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.function.Function;
 import org.awaitility.core.ThrowingRunnable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -58,6 +59,7 @@ class PairChecksumsTest {
 
     private final Map<String, ReplicaNode> nodes = new HashMap<>();
     private Mode mode = Mode.SYNC;
+    private Function<String, Disks> disks = host -> Disks.lone(disk(host), "raw");
     private Duration clearInterval = Duration.ofHours(1);
 
     @BeforeEach
@@ -267,6 +269,30 @@ class PairChecksumsTest {
         assertEquals(1, read(SECONDARY, 0));
     }
 
+    @Slow
+    @Test
+    void several_disks_stay_readable_in_another_order() throws Exception {
+        for (String host : List.of(PRIMARY, SECONDARY)) {
+            Files.write(
+                    disk(host + "2"), ByteBuffer.allocate(SIZE).put((byte) 2).array());
+        }
+        Function<String, List<Disks.Disk>> both = host -> List.of(
+                new Disks.Disk("vda", disk(host).toString(), "raw"),
+                new Disks.Disk("vdb", disk(host + "2").toString(), "raw"));
+        disks = both.andThen(Disks::new);
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        awaitChecksums();
+        stopPair();
+
+        disks = both.andThen(List::reversed).andThen(Disks::new);
+        startPair(SyncMode.FULL);
+
+        assertEquals(2, read(PRIMARY, 0));
+        awaitChecksums();
+        assertStored(0, 1, 1);
+    }
+
     private void rollBack() throws Exception {
         node(SECONDARY).failover(FailoverTo.CHECKPOINT, true);
         eventually(() -> assertEquals(State.DEGRADED, node(SECONDARY).status().state()));
@@ -297,7 +323,7 @@ class PairChecksumsTest {
     }
 
     private NodeOptions.Builder options(String host) {
-        return NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
+        return NodeOptions.builder("vm1", disks.apply(host))
                 .mode(mode)
                 .state(state(host))
                 .export(socket(host + ".guest"))
