@@ -32,6 +32,7 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -246,10 +247,14 @@ class SecondaryStackTest {
     void the_old_buffers_are_kept_if_new_ones_cannot_be_created() throws Exception {
         Path location = directory.resolve("buffers");
         MemoryDevice disk = new MemoryDevice(StackHistory.SIZE);
-        StackHistory run = new StackHistory(disk, BufferStore.inDirectory(location), NO_LIMIT, Seeds.next("no swap"));
+        Path blocked = Files.createFile(directory.resolve("blocked"));
+        // Only the first two buffers can be created, because the next ones are prepared in the background.
+        AtomicInteger created = new AtomicInteger();
+        BufferStore stores =
+                (name, size) -> BufferStore.inDirectory(created.incrementAndGet() <= 2 ? location : blocked)
+                        .create(name, size);
+        StackHistory run = new StackHistory(disk, stores, NO_LIMIT, Seeds.next("no swap"));
         run.run(30, 0);
-        Files.move(location, directory.resolve("aside"));
-        Files.createFile(location);
         run.stack.guest().hold();
         assertThrows(BlockException.class, () -> run.stack.drain(Optional.empty()));
         run.stack.resume();
