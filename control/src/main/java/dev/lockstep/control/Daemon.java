@@ -32,6 +32,7 @@ import dev.lockstep.control.node.ReplicationCommands;
 import dev.lockstep.control.object.FdCommands;
 import dev.lockstep.control.object.ObjectCommands;
 import dev.lockstep.control.object.QomCommands;
+import dev.lockstep.control.quorum.QuorumCommands;
 import dev.lockstep.control.snapshot.SnapshotCommands;
 import dev.lockstep.control.statistics.StatisticsCommands;
 import dev.lockstep.control.statistics.ThrottleCommands;
@@ -114,11 +115,12 @@ public final class Daemon implements Closeable {
         SnapshotCommands snapshots = new SnapshotCommands(names, nodes);
         CopyCommands copies = new CopyCommands(names, nodes, jobs);
         DeviceCommands guests = new DeviceCommands(names, nodes, monitor::event);
-        replication = new ReplicationCommands(names);
+        replication = new ReplicationCommands(names, monitor::event);
         BitmapActions bitmaps = new BitmapActions(names);
         List.of(
                         nodes.commands(),
-                        new GraphCommands(names, nodes).commands(),
+                        new GraphCommands(names, nodes, replication::trackQuorums).commands(),
+                        new QuorumCommands(names, nodes, jobs, drivers).commands(),
                         snapshots.commands(),
                         new TransactionCommands(
                                         graph,
@@ -161,7 +163,9 @@ public final class Daemon implements Closeable {
                         ExportCommands.DELETED,
                         QuorumEvents.REPORT_BAD,
                         QuorumEvents.FAILURE,
-                        StatisticsCommands.THRESHOLD)
+                        QuorumEvents.CHILD_STATE,
+                        StatisticsCommands.THRESHOLD,
+                        ReplicationCommands.STATE_CHANGED)
                 .forEach(monitor::announce);
         JobCommands.EVENTS.forEach(monitor::announce);
     }
@@ -186,12 +190,20 @@ public final class Daemon implements Closeable {
         return graph;
     }
 
-    /// Sends a node's events to the monitor. [#describe] does that too.
+    /// Sends a node's events to the monitor, and recovers its stored state. [#describe] does that too.
     ///
     /// @hidden
     public void watch(Node node) {
+        replication.recover(node);
         corruptions.watch(node);
         quorums.watch(graph, node);
+    }
+
+    /// Opens a node, which stays open until the daemon closes.
+    ///
+    /// @hidden
+    public Node open(Options options) throws IOException {
+        return nodes.open(options);
     }
 
     /// Records the options of a node that no command opened, so that queries report them.

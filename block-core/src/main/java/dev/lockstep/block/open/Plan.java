@@ -8,12 +8,16 @@ sealed interface Plan {
     /// Returns the node's file name; empty if it has none or its file is already open.
     String filename();
 
+    /// Returns the options that open the node.
+    Options options();
+
     /// A node with a known driver.
     ///
     /// @param options all options, including those from its parent's image
     /// @param name its node name, or empty for a generated one
     /// @param edges the children in its options
     /// @param implied the children that its image may name
+    /// @param copies the children that the device opens itself
     /// @param opening opens the device once the edges are connected
     record Known(
             Options options,
@@ -23,6 +27,7 @@ sealed interface Plan {
             NodeOptions.Common common,
             List<Edge> edges,
             List<ImpliedEdge> implied,
+            List<QuorumEdge> copies,
             Opener.Opening opening)
             implements Plan {}
 
@@ -39,6 +44,11 @@ sealed interface Plan {
         @Override
         public String filename() {
             return writable.filename();
+        }
+
+        @Override
+        public Options options() {
+            return writable.options();
         }
     }
 

@@ -1,0 +1,256 @@
+package dev.lockstep.block.replication;
+
+import dev.lockstep.block.AbandonableCalls;
+import dev.lockstep.block.AbandonableCalls.Call;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.Units;
+import dev.lockstep.block.graph.Abortable;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.graph.Graph;
+import dev.lockstep.block.graph.Node;
+import dev.lockstep.block.quorum.QuorumDevice;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
+
+/// A primary's link to its replica. It detects a replica that fails, hangs, differs or is removed. Thread-safe.
+///
+/// Nothing is forwarded after the first failure, so the replica stays crash-consistent.
+final class Primary implements Role {
+    /// How long a graph change waits for an unresponsive replica: half of the drain time-out.
+    private static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(5);
+
+    private static final Duration PROBE_INTERVAL = Duration.ofSeconds(2);
+    private static final String REMEDY = "Take no checkpoint; delete this node, and resynchronise the secondary";
+
+    private final Graph graph;
+    private final Node node;
+    private final ReplicationDevice device;
+    private final Gate replica;
+    private final AbandonableCalls calls = new AbandonableCalls();
+    private final CountDownLatch closed = new CountDownLatch(1);
+    private final Queue<CountDownLatch> drains = new ConcurrentLinkedQueue<>();
+
+    /// Guards changes of the three fields below.
+    private final ReentrantLock lock = new ReentrantLock();
+
+    private @Nullable Attachment attachment;
+    private volatile @Nullable ReplicaCheck check;
+
+    /// The attachment during which the replica was found equal to the guest's disk.
+    private volatile @Nullable Attachment verified;
+
+    /// The edge through which a quorum writes to the replica. A replica that is added again has a new one.
+    private record Attachment(Node quorum, Gate edge) {}
+
+    Primary(Graph graph, Node node, ReplicationDevice device) {
+        this.graph = graph;
+        this.node = node;
+        this.device = device;
+        replica = device.file();
+    }
+
+    private @Nullable Attachment findAttachment() {
+        for (Node parent : graph.nodes()) {
+            for (Gate edge : parent.children().values()) {
+                Node child = graph.target(edge);
+                if (parent.bare() instanceof QuorumDevice
+                        && edge.isWriteOnly()
+                        && child != null
+                        && graph.isAbove(child, node)) {
+                    return new Attachment(parent, edge);
+                }
+            }
+        }
+        return null;
+    }
+
+    boolean isRunning() {
+        return device.stage() == Stage.RUNNING && closed.getCount() > 0;
+    }
+
+    /// Whether the replica has all writes of its quorum.
+    boolean isInSync() {
+        Attachment now = findAttachment();
+        return isRunning() && now != null && now.equals(verified);
+    }
+
+    /// Reports a replica that has left its quorum, and begins to check one that has joined.
+    void trackQuorum() {
+        lock.lock();
+        try {
+            Attachment now = findAttachment();
+            if (!isRunning() || Objects.equals(now, attachment)) {
+                return;
+            }
+            cancelCheck();
+            attachment = now;
+            if (now == null) {
+                device.move(
+                        Stage.RUNNING,
+                        Stage.RUNNING,
+                        "the replica was removed from its quorum, so it may lack writes. " + REMEDY);
+            } else {
+                ReplicaCheck next = new ReplicaCheck(graph, now.quorum(), replica, this);
+                check = next;
+                Thread.ofVirtual().name("replica-check").start(next);
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private void cancelCheck() {
+        lock.lock();
+        try {
+            ReplicaCheck running = check;
+            if (running != null) {
+                running.cancel();
+            }
+            attachment = null;
+            verified = null;
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Ends the check, so that it has no edge when the graph closes. The replica still receives writes.
+    void endCheck(Duration timeout) {
+        ReplicaCheck last = check;
+        if (last != null) {
+            last.cancel();
+            last.await(timeout);
+        }
+    }
+
+    void awaitCheck(Duration timeout) {
+        ReplicaCheck last = check;
+        if (last != null) {
+            last.await(timeout);
+        }
+    }
+
+    /// Publishes the result of a check, unless it was cancelled.
+    ///
+    /// @param problem null if the disks are equal
+    void reportCheck(ReplicaCheck source, @Nullable String problem) {
+        lock.lock();
+        try {
+            if (attachment == null || !source.equals(check)) {
+                return;
+            }
+            if (problem == null) {
+                verified = attachment;
+                device.reportInSync();
+            } else {
+                device.move(Stage.RUNNING, Stage.RUNNING, problem + ". " + REMEDY);
+            }
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    void start() {
+        if (device.stage() == Stage.NEW) {
+            Thread.ofVirtual().name("replica-probe").start(this::probe);
+        }
+        cancelCheck();
+        device.enter(Stage.RUNNING, null);
+    }
+
+    /// Runs a request on the replica, and records a failure instead of passing it to the guest.
+    ///
+    /// @param request may outlive this call, so it must not use the caller's buffers
+    void forward(Call request) {
+        if (device.stage() != Stage.RUNNING) {
+            return;
+        }
+        try {
+            calls.run(device.timeout(), request);
+        } catch (BlockException e) {
+            fail(e);
+        }
+    }
+
+    private void fail(BlockException cause) {
+        if (closed.getCount() == 0) {
+            return;
+        }
+        device.move(
+                Stage.RUNNING,
+                Stage.FAILED,
+                "the replica has failed, and receives no further writes: %s. %s".formatted(cause.getMessage(), REMEDY));
+        if (cause.kind() == Kind.TIMEOUT) {
+            // The link stays unusable, because a late write could undo a newer one.
+            replica.fail(cause);
+            calls.abandon(cause);
+            abortBelow(node, cause);
+        }
+    }
+
+    private void abortBelow(Node parent, BlockException cause) {
+        for (Gate edge : parent.children().values()) {
+            Node child = graph.target(edge);
+            if (child != null && graph.users(child).size() == 1) {
+                if (child.bare() instanceof Abortable abortable) {
+                    abortable.abort(cause);
+                }
+                abortBelow(child, cause);
+            }
+        }
+    }
+
+    /// Detects the loss of the replica while the guest is idle.
+    private void probe() {
+        while (!await(closed, PROBE_INTERVAL)) {
+            if (!drains.isEmpty()) {
+                continue;
+            }
+            trackQuorum();
+            if (replica.inFlight() == 0) {
+                forward(() -> replica.read(0, ByteBuffer.allocate((int) Math.min(Units.SECTOR_BYTES, replica.size()))));
+            }
+        }
+    }
+
+    /// A replica that hangs must not block a graph change, such as its own removal.
+    void beginDrain() {
+        CountDownLatch drain = new CountDownLatch(1);
+        drains.add(drain);
+        Thread.startVirtualThread(() -> {
+            if (!await(drain, DRAIN_TIMEOUT) && replica.inFlight() > 0) {
+                fail(new BlockException(
+                        Kind.TIMEOUT,
+                        "no response within %d s during a graph change".formatted(DRAIN_TIMEOUT.toSeconds())));
+            }
+        });
+    }
+
+    void endDrain() {
+        CountDownLatch drain = drains.poll();
+        if (drain != null) {
+            drain.countDown();
+        }
+    }
+
+    @Override
+    public void close() {
+        closed.countDown();
+        cancelCheck();
+    }
+
+    static boolean await(CountDownLatch latch, Duration timeout) {
+        try {
+            return latch.await(timeout.toNanos(), TimeUnit.NANOSECONDS);
+        } catch (InterruptedException _) {
+            return true;
+        }
+    }
+}
