@@ -27,6 +27,8 @@ import java.util.UUID;
 import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The durable record of one node, and the lock that keeps a second process away from it.
 ///
@@ -45,6 +47,8 @@ import org.jspecify.annotations.Nullable;
 public final class StateFile implements AutoCloseable {
     private static final int SLOTS = 2;
 
+private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
     private final Path path;
     private final LockFile lockFile;
     private long sequence;
@@ -61,7 +65,9 @@ public final class StateFile implements AutoCloseable {
     /// The line `checksums` as it is stored. A process that maintains none drops it, as earlier releases do.
     private Supplier<Optional<ChecksumVersion>> checksums = Optional::empty;
 
-    /// Whether both slots are known to hold a membership record with snapshots.
+    private LongSupplier snapshotList;
+
+/// Whether both slots are known to hold a membership record with snapshots.
     private boolean storedSnapshots;
 
     private @Nullable IOException broken;
@@ -78,7 +84,9 @@ public final class StateFile implements AutoCloseable {
         this.enrolment = newest.flatMap(Slot::enrolment);
         this.stamp = newest.map(Slot::stamp).orElse(0L);
         this.foundChecksums = newest.flatMap(Slot::checksums);
-        UUID drawn = UUID.randomUUID();
+        long foundList = newest.map(Slot::snapshotList).orElse(0L);
+this.snapshotList = () -> foundList;
+UUID drawn = UUID.randomUUID();
         this.nodeId = newest.flatMap(Slot::node)
                 .orElse(new Nonce(drawn.getMostSignificantBits(), drawn.getLeastSignificantBits()));
     }
@@ -163,6 +171,16 @@ public final class StateFile implements AutoCloseable {
         checksums = () -> Optional.of(new ChecksumVersion(label, serial.getAsLong()));
     }
 
+    /// Returns the number that the snapshot journal's list has reached. A lower one shows a restored journal.
+    public long snapshotList() {
+        return snapshotList.getAsLong();
+    }
+
+    /// Records the number of the snapshot journal's list with every further store.
+    public void maintainSnapshotList(LongSupplier number) {
+        snapshotList = number;
+    }
+
     /// Reads the lineage of a complete disk from a state file, which may be in use; empty if it cannot be read.
     public static Optional<Lineage> lineage(Path path) {
         try {
@@ -172,6 +190,11 @@ public final class StateFile implements AutoCloseable {
         } catch (IOException _) {
             return Optional.empty();
         }
+    }
+
+    /// Whether an intact slot shows that a path is that of a state file.
+    static boolean hasRecord(Path path) throws IOException {
+        return newest(path).isPresent();
     }
 
     /// Returns the record that was last read or stored.
@@ -307,7 +330,7 @@ public final class StateFile implements AutoCloseable {
                                         nextEnrolment,
                                         nextStamp,
                                         Optional.of(nodeId),
-                                        checksums.get())
+                                        checksums.get(), snapshotList.getAsLong())
                                 .padded());
                 sequence++;
             } while (sequence < last);
@@ -419,13 +442,19 @@ public final class StateFile implements AutoCloseable {
         return slot.sequence() > 1 && !Files.exists(slot(path, (int) (slot.sequence() % SLOTS)));
     }
 
-    /// Reads at most one byte more than a slot's size, which is enough to detect an oversized file.
+    /// Reads at most one byte more than a slot's size, which is enough to detect an oversized file. A slot that the
+    /// drive cannot read has no bytes, and so counts as damaged.
     private static byte[] read(Path file) throws IOException {
         try (FileChannel channel = FileChannel.open(file, StandardOpenOption.READ)) {
             ByteBuffer buffer = ByteBuffer.allocate(Slot.BYTES_MAX + 1);
-            while (buffer.hasRemaining() && channel.read(buffer) >= 0) {
+            try {
+while (buffer.hasRemaining() && channel.read(buffer) >= 0) {
                 // Reads until the end or the limit.
             }
+} catch (IOException e) {
+LOG.warn("state file {} cannot be read: {}", file, FileErrors.reason(e));
+return new byte[0];
+}
             buffer.flip();
             byte[] bytes = new byte[buffer.remaining()];
             buffer.get(bytes);
