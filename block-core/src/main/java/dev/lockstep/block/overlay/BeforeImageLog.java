@@ -334,11 +334,7 @@ public final class BeforeImageLog implements BeforeImages {
                 return false;
             }
             for (int block = 0; block < run.size(); block++) {
-                if (LogFile.checksum(buffer, block) != run.get(block).checksum()) {
-                    throw LogRecords.damaged(
-                            file, file.slotOffset(run.get(block).slot()));
-                }
-                if (isZero(buffer, block)) {
+                if (LogFile.checksum(buffer, block) != run.get(block).checksum() || isZero(buffer, block)) {
                     throw BadBlock.at(this, run.get(block).block() * BLOCK_BYTES);
                 }
             }

@@ -69,14 +69,14 @@ boolean data = cell.has(Part.DATA);
         return switch (this) {
             case NO_VOTE -> cell.has(Kind.QUORUM_FIFO) && data && (outdated || cell.has(Damage.ROT));
 case TIE -> cell.equals(new Cell(Kind.QUORUM_VOTE, Damage.OLDER, Part.DATA, Role.PRIMARY, Operation.RESYNC));
-case TWO_COPIES_CRASH -> two && data && cell.has(Operation.CRASH_OF_ALL) && (outdated || cell.has(Damage.ROT));
+case TWO_COPIES_CRASH -> two && data && cell.has(Role.PRIMARY, Kind.MEMBERS_2) && cell.has(Operation.CRASH_OF_ALL) && (outdated || cell.has(Damage.ROT));
             case LOST_MARK -> cell.kind().isPair() && cell.has(Part.BITMAP) && cell.has(Role.PRIMARY) && (outdated || cell.has(Kind.PAIR_COLO)) && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
 case PEER_AWAY -> alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
             case ONLY_COPY -> PEER_AWAY.covers(cell) && cell.has(Damage.OLDER, Part.CHECKSUMS);
             case NO_SPACE -> cell.has(Damage.NO_SPACE) && interrupted;
-            case NO_ARBITER -> cell.kind().isPair() && interrupted && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
+            case NO_ARBITER -> cell.kind().isPair() && interrupted && !cell.has(Operation.RESYNC) && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
             case COLO_FAILOVER -> cell.has(Kind.PAIR_COLO) && data && cell.has(Damage.NO_SPACE, Damage.DELETED);
-            case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && (cell.has(Operation.REVERT) || (cell.has(Kind.PAIR_COLO) && cell.has(Operation.READ) && cell.has(Part.JOURNAL)));
+            case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && cell.has(Part.DATA, Part.CHECKSUMS, Part.JOURNAL, Damage.NO_SPACE) && (cell.has(Operation.REVERT) || (cell.has(Kind.PAIR_COLO) && cell.has(Operation.READ) && cell.has(Part.JOURNAL)));
             case JOURNAL_TAIL -> cell.kind().hasMembers() && cell.has(Part.JOURNAL) && outdated && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
         };
     }

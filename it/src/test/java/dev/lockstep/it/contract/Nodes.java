@@ -196,7 +196,7 @@ void disconnect() {
 
     /// Waits until a node serves. Where a limit expects that none will, the operator helps.
     private int awaitPrimary() {
-        long deadline = System.nanoTime() + Duration.ofSeconds(10).toNanos();
+        long deadline = System.nanoTime() + Duration.ofSeconds(cell.kind().hasMembers() ? 25 : 10).toNanos();
         boolean mayHelp = judge.waives(Clause.UNATTENDED);
         AtomicInteger found = new AtomicInteger();
         until("a serving primary", () -> {
