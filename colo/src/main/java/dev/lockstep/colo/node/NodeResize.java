@@ -82,7 +82,8 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                     "%s has a format whose size is fixed".formatted(part.disk().image()));
         }
         Path file = part.disk().file();
-        if (file == null || Files.isRegularFile(file) || part.edge().placesOnWrite()) {
+        boolean isDeleted = file != null && Files.notExists(file) && !part.edge().growsWithStaleData();
+if (file == null || isDeleted || Files.isRegularFile(file) || part.edge().placesOnWrite()) {
             return true;
         }
         try (FileChannel volume = FileChannel.open(file)) {
