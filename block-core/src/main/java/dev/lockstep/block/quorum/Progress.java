@@ -7,6 +7,8 @@ import dev.lockstep.block.BlockException;
 /// @hidden
 @FunctionalInterface
 public interface Progress {
+    /// Called before each step, and at the end.
+    ///
     /// @throws BlockException to cancel the operation
     void update(long doneBytes, long totalBytes) throws BlockException;
 }

@@ -110,7 +110,7 @@ record StateRecord(
         if (length <= 0 || length > slot.limit() - HEADER_BYTES || slot.getInt() != checksum(slot, length)) {
             return null;
         }
-        var in = new DataInputStream(new ByteArrayInputStream(slot.array(), HEADER_BYTES, length));
+        var in = new DataInputStream(new ByteArrayInputStream(slot.array(), slot.arrayOffset() + HEADER_BYTES, length));
         if (in.readInt() != VERSION) {
             throw new BlockException(Kind.UNSUPPORTED, "a later release has written it; upgrade Lockstep");
         }

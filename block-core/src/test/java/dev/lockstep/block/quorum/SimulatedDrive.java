@@ -58,7 +58,7 @@ final class SimulatedDrive implements ChildSource, Abortable {
     private volatile CountDownLatch resumed = new CountDownLatch(0);
 
     /// A file.
-    final class Contents {
+    static final class Contents {
         volatile MemoryDevice cached;
 
         /// The versions that each sector has had since the last flush, before its present one.

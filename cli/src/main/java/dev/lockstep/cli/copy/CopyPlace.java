@@ -71,7 +71,7 @@ sealed interface CopyPlace {
             long length,
             @Nullable LaunchedServer server) implements AutoCloseable {
         static Opened of(BlockDevice device, long length) {
-            return new Opened(device::close, new Gate(device), length, null);
+            return new Opened(device, new Gate(device), length, null);
         }
 
         static Opened of(Options tree, Inherited inherited) throws BlockException {
