@@ -53,8 +53,8 @@ final class SegmentList {
     private final SegmentDirectory directory;
     private long sequence;
 
-/// The number of the last list that both files have held.
-private volatile long durable;
+    /// The number of the last list that both files have held.
+    private volatile long durable;
 
     /// The file that is overwritten first, because the other one is known to be valid.
     private int first;
@@ -83,7 +83,7 @@ private volatile long durable;
         first = one == null || (other != null && other.number() > one.number()) ? 0 : 1;
         JournalEntry newest = first == 0 ? other : one;
         durable = known;
-sequence = Math.max(known, directory.storedSequence());
+        sequence = Math.max(known, directory.storedSequence());
         if (newest == null) {
             if (sequence > 0 || hasSegments) {
                 sequence += LOSS_STEP;
@@ -123,11 +123,11 @@ sequence = Math.max(known, directory.storedSequence());
     }
 
     /// Any thread may call this.
-long durableNumber() {
-return durable;
-}
+    long durableNumber() {
+        return durable;
+    }
 
-boolean isRedundant() {
+    boolean isRedundant() {
         return isRedundant;
     }
 
@@ -200,7 +200,7 @@ boolean isRedundant() {
             first = 1 - first;
         }
         isRedundant = true;
-durable = sequence;
+        durable = sequence;
         damaged = found;
         try {
             directory.storeSequence(sequence, false);

@@ -56,7 +56,8 @@ public final class SnapshotDevice extends FilterDevice {
     }
 
     SnapshotDevice(
-            SegmentDirectory directory, long listNumber,
+            SegmentDirectory directory,
+            long listNumber,
             BlockDevice image,
             SpaceGuard space,
             Runnable onDamage,
@@ -79,10 +80,12 @@ public final class SnapshotDevice extends FilterDevice {
     /// @param listNumber an earlier result of [#listNumber], or 0. The snapshots of an older list count as damaged
     /// @param image normally a gate. Every write to it must pass through this filter
     /// @param onDamage called when [#list] may show new damage. It must not block
-    public static SnapshotDevice open(Path directory, long listNumber, BlockDevice image, SpaceGuard space, Runnable onDamage)
+    public static SnapshotDevice open(
+            Path directory, long listNumber, BlockDevice image, SpaceGuard space, Runnable onDamage)
             throws BlockException {
         return new SnapshotDevice(
-                new LocalDirectory(directory), listNumber,
+                new LocalDirectory(directory),
+                listNumber,
                 image,
                 space,
                 onDamage,

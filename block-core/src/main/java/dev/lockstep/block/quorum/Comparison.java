@@ -40,9 +40,9 @@ final class Comparison {
     private record Findings(Voter voter, RangeSet missed, boolean isChanged, RangeSet right, RangeSet wrong) {}
 
     /// A drive can replace a bad sector only if a write covers this unit completely.
-static final int PAGE_BYTES = 4096;
+    static final int PAGE_BYTES = 4096;
 
-private final ChildIo io;
+    private final ChildIo io;
     private final Ledger ledger;
     private final Policy policy;
     private final Readings readings;
@@ -86,10 +86,10 @@ private final ChildIo io;
     }
 
     static Run wholePages(Run range) {
-return new Run(range.first() / PAGE_BYTES * PAGE_BYTES, Math.ceilDiv(range.end(), PAGE_BYTES) * PAGE_BYTES);
-}
+        return new Run(range.first() / PAGE_BYTES * PAGE_BYTES, Math.ceilDiv(range.end(), PAGE_BYTES) * PAGE_BYTES);
+    }
 
-private static long boundary(RangeSet ranges, long at) {
+    private static long boundary(RangeSet ranges, long at) {
         Run run = ranges.next(at);
         return run.first() > at ? run.first() : run.end();
     }
@@ -253,9 +253,11 @@ private static long boundary(RangeSet ranges, long at) {
         allowed.addAll(child.isChanged ? settled.without(child.missed) : settled);
         if (policy.resyncs.test(child.voter)) {
             allowed.addAll(child.missed);
-if (readings.isUnreadable(child.voter)) {
-child.missed.runs().stream().map(Comparison::wholePages).forEach(it -> allowed.add(it.first(), it.end()));
-}
+            if (readings.isUnreadable(child.voter)) {
+                child.missed.runs().stream()
+                        .map(Comparison::wholePages)
+                        .forEach(it -> allowed.add(it.first(), it.end()));
+            }
         }
         RangeSet repairs = child.wrong.without(child.wrong.without(allowed)).without(undecided);
         if (repairs.isEmpty()) {

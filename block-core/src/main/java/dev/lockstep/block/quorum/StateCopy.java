@@ -68,15 +68,15 @@ final class StateCopy extends Participant {
             StateRecord newest = null;
             boolean hasData = false;
             boolean hasMagic = false;
-BlockException unreadable = null;
+            BlockException unreadable = null;
             for (int slot = 0; slot < 2; slot++) {
                 ByteBuffer bytes;
-try {
-bytes = read(device, (long) slot * StateRecord.BYTES_MAX, StateRecord.BYTES_MAX);
-} catch (BlockException e) {
-unreadable = e;
-continue;
-}
+                try {
+                    bytes = read(device, (long) slot * StateRecord.BYTES_MAX, StateRecord.BYTES_MAX);
+                } catch (BlockException e) {
+                    unreadable = e;
+                    continue;
+                }
                 hasData |= !Zeroes.fill(bytes);
                 hasMagic |= bytes.getLong(0) == StateRecord.MAGIC;
                 StateRecord found = StateRecord.decode(bytes);
@@ -87,9 +87,9 @@ continue;
                 }
             }
             if (newest == null && unreadable != null) {
-throw unreadable;
-}
-return new Contents(
+                throw unreadable;
+            }
+            return new Contents(
                     newest, newest == null || !newest.inUse() ? null : readMarks(device, newest), hasData && !hasMagic);
         }
     }
@@ -145,7 +145,10 @@ return new Contents(
     /// Durably writes a part of the bitmap, and the record unless that is empty.
     void write(ByteBuffer record, long bitmapOffset, ByteBuffer bitmap) throws BlockException {
         Gate gate = new Gate(Objects.requireNonNull(file));
-ByteBuffer pages = ByteBuffer.allocate(Math.ceilDiv(record.remaining(), Comparison.PAGE_BYTES) * Comparison.PAGE_BYTES).put(record.duplicate()).clear();
+        ByteBuffer pages = ByteBuffer.allocate(
+                        Math.ceilDiv(record.remaining(), Comparison.PAGE_BYTES) * Comparison.PAGE_BYTES)
+                .put(record.duplicate())
+                .clear();
         gate.write((long) nextSlot * StateRecord.BYTES_MAX, pages.duplicate(), WriteFlag.NONE);
         gate.write(BITMAP_AT + bitmapOffset, bitmap.duplicate(), WriteFlag.DURABLE);
         if (record.hasRemaining()) {

@@ -244,7 +244,8 @@ final class Upkeep {
                 return false;
             }
             Run pages = Comparison.wholePages(next);
-cursor = reader.repairStep(pages.first(), Math.min(pages.end(), ledger.size()), reader.usual, new AtomicLong());
+            cursor = reader.repairStep(
+                    pages.first(), Math.min(pages.end(), ledger.size()), reader.usual, new AtomicLong());
         }
         passNanos += System.nanoTime() - began;
         return true;

@@ -77,10 +77,10 @@ public final class PeerConnection implements MemberAddresses, AutoCloseable {
 
     /// Sends the later requests of a pair to another peer.
     public void pointAt(Peer peer) {
-// A join in progress may be using the link.
-if (peer().equals(Optional.of(peer))) {
-return;
-}
+        // A join in progress may be using the link.
+        if (peer().equals(Optional.of(peer))) {
+            return;
+        }
         PeerLink before = links.put(Member.PEER, new PeerLink(peer, ioTimeout, host));
         if (before != null) {
             before.close();

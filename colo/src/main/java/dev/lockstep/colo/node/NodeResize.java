@@ -82,8 +82,12 @@ record NodeResize(NodeOptions options, NodeExecutor executor, PairNodes nodes) {
                     "%s has a format whose size is fixed".formatted(part.disk().image()));
         }
         Path file = part.disk().file();
-        boolean isDeleted = file != null && Files.notExists(file) && !part.edge().growsWithStaleData();
-if (file == null || isDeleted || Files.isRegularFile(file) || part.edge().placesOnWrite()) {
+        boolean isDeleted =
+                file != null && Files.notExists(file) && !part.edge().growsWithStaleData();
+        if (file == null
+                || isDeleted
+                || Files.isRegularFile(file)
+                || part.edge().placesOnWrite()) {
             return true;
         }
         try (FileChannel volume = FileChannel.open(file)) {

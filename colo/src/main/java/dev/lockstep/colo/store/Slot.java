@@ -54,7 +54,8 @@ public record Slot(
         Optional<Enrolment> enrolment,
         long stamp,
         Optional<Nonce> node,
-        Optional<ChecksumVersion> checksums, long snapshotList) {
+        Optional<ChecksumVersion> checksums,
+        long snapshotList) {
     private static final String MAGIC = "lockstep-state 1";
     private static final String CHECKSUM = "crc32c ";
     private static final int HEX_RADIX = 16;
@@ -108,9 +109,9 @@ public record Slot(
         node.ifPresent(it -> line(text, "node", it));
         checksums.ifPresent(it -> line(text, "checksums", it.format()));
         if (snapshotList != 0) {
-line(text, "snapshots", snapshotList);
-}
-String body = text.toString();
+            line(text, "snapshots", snapshotList);
+        }
+        String body = text.toString();
         return (body + CHECKSUM + checksum(body) + "\n").getBytes(StandardCharsets.US_ASCII);
     }
 
@@ -178,7 +179,8 @@ String body = text.toString();
                                 Optional.ofNullable(fields.get("membership")).map(Membership::parse))),
                 Long.parseLong(fields.getOrDefault("stamp", "0")),
                 Optional.ofNullable(fields.get("node")).map(Nonce::parse),
-                Optional.ofNullable(fields.get("checksums")).map(ChecksumVersion::parse), Long.parseLong(fields.getOrDefault("snapshots", "0")));
+                Optional.ofNullable(fields.get("checksums")).map(ChecksumVersion::parse),
+                Long.parseLong(fields.getOrDefault("snapshots", "0")));
     }
 
     private static Ownership parseOwner(String text) {

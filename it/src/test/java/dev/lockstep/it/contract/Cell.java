@@ -13,8 +13,8 @@ record Cell(Kind kind, Damage damage, Part part, Role role, Operation then) {
     enum Kind {
         /// Three children that vote on every read, with a threshold of two.
         QUORUM_VOTE(3),
-/// Two children with a threshold of one, of which the first serves the reads.
-QUORUM_FIFO(2),
+        /// Two children with a threshold of one, of which the first serves the reads.
+        QUORUM_FIFO(2),
         PAIR_SYNC(2),
         PAIR_CHECKPOINT(2),
         PAIR_COLO(2),
@@ -36,10 +36,10 @@ QUORUM_FIFO(2),
         }
 
         boolean isQuorum() {
-return this == QUORUM_VOTE || this == QUORUM_FIFO;
-}
+            return this == QUORUM_VOTE || this == QUORUM_FIFO;
+        }
 
-boolean isPair() {
+        boolean isPair() {
             return this == PAIR_SYNC || hasCheckpoints();
         }
     }
@@ -108,8 +108,8 @@ boolean isPair() {
     private boolean hasPart() {
         return switch (part) {
             case DATA, STATE -> true;
-// A quorum has its bitmap in its state file.
-case BITMAP -> !kind.isQuorum() || !has(Damage.NO_SPACE, Damage.DELETED, Damage.OLDER);
+            // A quorum has its bitmap in its state file.
+            case BITMAP -> !kind.isQuorum() || !has(Damage.NO_SPACE, Damage.DELETED, Damage.OLDER);
             case CHECKSUMS -> !kind.isQuorum();
             case JOURNAL -> kind.hasMembers() || (kind.hasCheckpoints() && role == Role.SECONDARY);
         };
@@ -129,11 +129,11 @@ case BITMAP -> !kind.isQuorum() || !has(Damage.NO_SPACE, Damage.DELETED, Damage.
     }
 
     /// Whether the damage strikes while a host is down.
-boolean stopsHost() {
-return then.compareTo(Operation.READ) < 0;
-}
+    boolean stopsHost() {
+        return then.compareTo(Operation.READ) < 0;
+    }
 
-/// Returns what the cells that differ only in their operation have in common.
+    /// Returns what the cells that differ only in their operation have in common.
     List<Enum<?>> row() {
         return List.of(kind, damage, part, role);
     }

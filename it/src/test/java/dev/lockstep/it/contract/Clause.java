@@ -5,12 +5,12 @@ enum Clause {
     /// No read returns anything but the last acknowledged write.
     RIGHT_DATA,
     /// No read of a snapshot or a checkpoint returns other data than the disk had then.
-RIGHT_SNAPSHOT,
-/// The disk does not return to its checkpoint by itself.
-NO_ROLLBACK,
-/// An unflushed write survives if a good copy keeps its power.
-UNFLUSHED_WRITE,
-/// No request of a client fails.
+    RIGHT_SNAPSHOT,
+    /// The disk does not return to its checkpoint by itself.
+    NO_ROLLBACK,
+    /// An unflushed write survives if a good copy keeps its power.
+    UNFLUSHED_WRITE,
+    /// No request of a client fails.
     NO_ERROR,
     /// The disk is served without an operator's help.
     UNATTENDED,
@@ -24,6 +24,4 @@ UNFLUSHED_WRITE,
     REVERTIBLE,
     /// After the advised repair, all copies are in sync and right. No limit waives this.
     RECOVERY
-
-    
 }

@@ -35,9 +35,12 @@ final class ContractRunner {
         List<Cell> cells = select();
         boolean passed = !cells.isEmpty();
         try (MemoryEtcd etcd = new MemoryEtcd();
-                ExecutorService threads = Executors.newFixedThreadPool(Integer.getInteger("lockstep.cellThreads", 12))) {
+                ExecutorService threads =
+                        Executors.newFixedThreadPool(Integer.getInteger("lockstep.cellThreads", 12))) {
             List<Future<Boolean>> results = new ArrayList<>();
-            for (List<Cell> row : cells.stream().collect(Collectors.groupingBy(Cell::row, LinkedHashMap::new, Collectors.toList())).values()) {
+            for (List<Cell> row : cells.stream()
+                    .collect(Collectors.groupingBy(Cell::row, LinkedHashMap::new, Collectors.toList()))
+                    .values()) {
                 String prefix = arguments[0] + "/row%03d".formatted(results.size());
                 results.add(threads.submit(() -> run(row, prefix, etcd.arbiterOptions())));
             }
@@ -55,9 +58,10 @@ final class ContractRunner {
         List<Cell> cells = Cell.all();
         Collections.shuffle(cells, Seeds.scrambled(Seeds.get()));
         int perKind = Rounds.of("lockstep.sample", wanted.isEmpty() && !Rounds.isSoak() ? 2 : cells.size());
-Map<Kind, Integer> counts = new EnumMap<>(Kind.class);
-cells.removeIf(cell -> !pattern.matcher(cell.toString()).find() || counts.merge(cell.kind(), 1, Integer::sum) > perKind);
-return cells;
+        Map<Kind, Integer> counts = new EnumMap<>(Kind.class);
+        cells.removeIf(cell ->
+                !pattern.matcher(cell.toString()).find() || counts.merge(cell.kind(), 1, Integer::sum) > perKind);
+        return cells;
     }
 
     /// Runs a row, and continues on a new disk after a failure.
@@ -82,19 +86,20 @@ return cells;
         System.err.println(directory.getFileName() + ": begins " + cell);
         long start = System.nanoTime();
         Optional<String> failure = Optional.empty();
-            try {
-                scenario.run(cell);
-            } catch (Exception | AssertionError e) {
-                failure = Optional.of("%s%n    in %s; %s".formatted(e, steps(e), scenario));
-            }
-            System.out.println("%s %s (%s, %d s, damaged %s): %s".formatted(
-                    failure.isEmpty() ? "passed" : "FAILED",
-                    cell,
-                    directory.getFileName(),
-                    TimeUnit.NANOSECONDS.toSeconds(System.nanoTime() - start),
-                    scenario.damagedPlace(),
-                    failure.orElse("limits " + scenario.limits)));
-            return failure.isEmpty();
+        try {
+            scenario.run(cell);
+        } catch (Exception | AssertionError e) {
+            failure = Optional.of("%s%n    in %s; %s".formatted(e, steps(e), scenario));
+        }
+        System.out.println("%s %s (%s, %d s, damaged %s): %s"
+                .formatted(
+                        failure.isEmpty() ? "passed" : "FAILED",
+                        cell,
+                        directory.getFileName(),
+                        TimeUnit.NANOSECONDS.toSeconds(System.nanoTime() - start),
+                        scenario.damagedPlace(),
+                        failure.orElse("limits " + scenario.limits)));
+        return failure.isEmpty();
     }
 
     private static List<String> steps(Throwable failure) {

@@ -32,7 +32,7 @@ final class Injury implements AutoCloseable {
 
     private final Cell cell;
     private final Redundancy disk;
-private final Path host;
+    private final Path host;
     private final List<String> globs;
     private final Random random;
     private Map<Path, Version> older = Map.of();
@@ -40,12 +40,12 @@ private final Path host;
     private String place = "nothing";
 
     Injury(Cell cell, Redundancy disk, Random random) {
-this.cell = cell;
-this.disk = disk;
-host = disk.host(cell.victim());
-globs = disk.files(cell.part());
+        this.cell = cell;
+        this.disk = disk;
+        host = disk.host(cell.victim());
+        globs = disk.files(cell.part());
         this.random = random;
-        }
+    }
 
     /// Remembers the present files as the older version.
     void remember() throws IOException {
@@ -53,7 +53,7 @@ globs = disk.files(cell.part());
     }
 
     void inflict() throws IOException {
-place = "nothing new";
+        place = "nothing new";
         switch (cell.damage()) {
             case ROT, READ_ERROR, SLOW_READ_ERROR, DROPPED_WRITE -> {
                 List<Page> pages = candidates();
@@ -145,7 +145,9 @@ place = "nothing new";
     private List<Path> files() throws IOException {
         PathMatcher matcher = host.getFileSystem().getPathMatcher("glob:{" + String.join(",", globs) + "}");
         try (Stream<Path> all = Files.walk(host)) {
-            return all.filter(it -> matcher.matches(host.relativize(it)) && Files.isRegularFile(it)).sorted().toList();
+            return all.filter(it -> matcher.matches(host.relativize(it)) && Files.isRegularFile(it))
+                    .sorted()
+                    .toList();
         }
     }
 
@@ -175,7 +177,7 @@ place = "nothing new";
     @Override
     public void close() {
         faults.forEach(FaultyDrive::close);
-faults.clear();
+        faults.clear();
     }
 
     @Override

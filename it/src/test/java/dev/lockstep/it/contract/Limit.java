@@ -12,19 +12,20 @@ import java.util.stream.Stream;
 /// The cells that cannot hold, and the clauses that they may breach. All other clauses still apply to them.
 /// `docs/guarantees.md` has each under its title, with the remedy.
 enum Limit {
-/// A quorum has no checksums.
-NO_VOTE("A quorum that does not vote has wrong data in a child", Clause.RIGHT_DATA, Clause.DECIDED),
+    /// A quorum has no checksums.
+    NO_VOTE("A quorum that does not vote has wrong data in a child", Clause.RIGHT_DATA, Clause.DECIDED),
 
     /// One child is outdated, and the other two disagree.
-TIE("A quorum's vote is tied", Clause.DECIDED),
+    TIE("A quorum's vote is tied", Clause.DECIDED),
 
-/// The checksums of recent writes are not durable, so a damaged block looks like an unflushed write.
-    TWO_COPIES_CRASH("Both of two hosts crash soon after a write", Clause.RIGHT_DATA, Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
+    /// The checksums of recent writes are not durable, so a damaged block looks like an unflushed write.
+    TWO_COPIES_CRASH(
+            "Both of two hosts crash soon after a write", Clause.RIGHT_DATA, Clause.RIGHT_SNAPSHOT, Clause.DECIDED),
 
     /// Only the mark shows where an unflushed write may have reached one copy and not the other.
-LOST_MARK("A write-intent bitmap loses a mark in a crash", Clause.DECIDED, Clause.UNFLUSHED_WRITE),
+    LOST_MARK("A write-intent bitmap loses a mark in a crash", Clause.DECIDED, Clause.UNFLUSHED_WRITE),
 
-/// The primary continues alone, and cannot wait for a peer that may never return.
+    /// The primary continues alone, and cannot wait for a peer that may never return.
     PEER_AWAY("The only good copy is away", Clause.NO_ERROR, Clause.REVERTIBLE),
 
     /// No other copy has the write, or can prove that it has.
@@ -56,28 +57,56 @@ LOST_MARK("A write-intent bitmap loses a mark in a crash", Clause.DECIDED, Claus
     }
 
     static Optional<Limit> waiving(Clause clause, Cell cell) {
-        return Stream.of(values()).filter(it -> it.waived.contains(clause) && it.covers(cell)).findFirst();
+        return Stream.of(values())
+                .filter(it -> it.waived.contains(clause) && it.covers(cell))
+                .findFirst();
     }
 
     private boolean covers(Cell cell) {
         boolean two = cell.kind().copies == 2;
         // Of two members that stop, the last one may already have continued alone.
-boolean alone = (two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER)) || (cell.has(Kind.MEMBERS_2) && cell.has(Operation.RESTART));
+        boolean alone = (two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER))
+                || (cell.has(Kind.MEMBERS_2) && cell.has(Operation.RESTART));
         boolean outdated = cell.has(Damage.OLDER, Damage.DROPPED_WRITE);
         boolean interrupted = cell.stopsHost() || (cell.kind().isPair() && cell.has(Operation.REVERT));
-boolean data = cell.has(Part.DATA);
+        boolean data = cell.has(Part.DATA);
         return switch (this) {
             case NO_VOTE -> cell.has(Kind.QUORUM_FIFO) && data && (outdated || cell.has(Damage.ROT));
-case TIE -> cell.equals(new Cell(Kind.QUORUM_VOTE, Damage.OLDER, Part.DATA, Role.PRIMARY, Operation.RESYNC));
-case TWO_COPIES_CRASH -> two && data && cell.has(Role.PRIMARY, Kind.MEMBERS_2) && cell.has(Operation.CRASH_OF_ALL) && (outdated || cell.has(Damage.ROT));
-            case LOST_MARK -> cell.kind().isPair() && cell.has(Part.BITMAP) && cell.has(Role.PRIMARY) && (outdated || cell.has(Kind.PAIR_COLO)) && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
-case PEER_AWAY -> alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
+            case TIE ->
+                cell.equals(new Cell(Kind.QUORUM_VOTE, Damage.OLDER, Part.DATA, Role.PRIMARY, Operation.RESYNC));
+            case TWO_COPIES_CRASH ->
+                two
+                        && data
+                        && cell.has(Role.PRIMARY, Kind.MEMBERS_2)
+                        && cell.has(Operation.CRASH_OF_ALL)
+                        && (outdated || cell.has(Damage.ROT));
+            case LOST_MARK ->
+                cell.kind().isPair()
+                        && cell.has(Part.BITMAP)
+                        && cell.has(Role.PRIMARY)
+                        && (outdated || cell.has(Kind.PAIR_COLO))
+                        && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
+            case PEER_AWAY ->
+                alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
             case ONLY_COPY -> PEER_AWAY.covers(cell) && cell.has(Damage.OLDER, Part.CHECKSUMS);
             case NO_SPACE -> cell.has(Damage.NO_SPACE) && interrupted;
-            case NO_ARBITER -> cell.kind().isPair() && interrupted && !cell.has(Operation.RESYNC) && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
+            case NO_ARBITER ->
+                cell.kind().isPair()
+                        && interrupted
+                        && !cell.has(Operation.RESYNC)
+                        && (cell.has(Part.STATE) || (data && cell.has(Damage.DELETED, Damage.OLDER)));
             case COLO_FAILOVER -> cell.has(Kind.PAIR_COLO) && data && cell.has(Damage.NO_SPACE, Damage.DELETED);
-            case CHECKPOINT -> cell.kind().hasCheckpoints() && cell.has(Role.SECONDARY) && cell.has(Part.DATA, Part.CHECKSUMS, Part.JOURNAL, Damage.NO_SPACE) && (cell.has(Operation.REVERT) || (cell.has(Kind.PAIR_COLO) && cell.has(Operation.READ) && cell.has(Part.JOURNAL)));
-            case JOURNAL_TAIL -> cell.kind().hasMembers() && cell.has(Part.JOURNAL) && outdated && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
+            case CHECKPOINT ->
+                cell.kind().hasCheckpoints()
+                        && cell.has(Role.SECONDARY)
+                        && cell.has(Part.DATA, Part.CHECKSUMS, Part.JOURNAL, Damage.NO_SPACE)
+                        && (cell.has(Operation.REVERT)
+                                || (cell.has(Kind.PAIR_COLO) && cell.has(Operation.READ) && cell.has(Part.JOURNAL)));
+            case JOURNAL_TAIL ->
+                cell.kind().hasMembers()
+                        && cell.has(Part.JOURNAL)
+                        && outdated
+                        && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
         };
     }
 }

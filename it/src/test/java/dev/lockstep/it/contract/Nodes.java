@@ -56,7 +56,7 @@ final class Nodes extends Redundancy {
     private final Map<Integer, ReplicaNode> nodes = new TreeMap<>();
     private final Set<Nonce> snapshots = new HashSet<>();
     private final Set<Nonce> deleted = new HashSet<>();
-private @Nullable RemoteDevice client;
+    private @Nullable RemoteDevice client;
     private int clientHost;
     private int attempts;
 
@@ -96,9 +96,10 @@ private @Nullable RemoteDevice client;
                 .monitor(socket(copy, "monitor"))
                 .heartbeatTimeout(Duration.ofSeconds(cell.kind().hasMembers() ? 5 : 30))
                 .ioTimeout(Duration.ofSeconds(cell.has(Damage.SLOW_READ_ERROR) ? 10 : 30))
-.clientTimeout(TIMEOUT);
+                .clientTimeout(TIMEOUT);
         if (cell.kind().hasMembers()) {
-            options.members(name(copy), copies().stream().map(this::member).toList()).arbiter(arbiter);
+            options.members(name(copy), copies().stream().map(this::member).toList())
+                    .arbiter(arbiter);
         } else {
             options.peer(socket(1 - copy, "target"), socket(1 - copy, "monitor"));
         }
@@ -111,7 +112,10 @@ private @Nullable RemoteDevice client;
     }
 
     private Member member(int copy) {
-        return new Member(name(copy), socket(copy, "target").toString(), socket(copy, "monitor").toString());
+        return new Member(
+                name(copy),
+                socket(copy, "target").toString(),
+                socket(copy, "monitor").toString());
     }
 
     private Address socket(int copy, String kind) {
@@ -172,9 +176,9 @@ private @Nullable RemoteDevice client;
     @Override
     BlockDevice client() throws Exception {
         if (client != null && judge.waives(Clause.UNATTENDED)) {
-int _ = awaitPrimary();
-}
-if (client == null) {
+            int _ = awaitPrimary();
+        }
+        if (client == null) {
             clientHost = awaitPrimary();
             client = connect(clientHost);
         }
@@ -182,11 +186,12 @@ if (client == null) {
     }
 
     RemoteDevice connect(int copy) throws IOException {
-        return RemoteDevice.open(RemoteOptions.of(node(copy).guestExports().getFirst()).withDeadlines(TIMEOUT, TIMEOUT));
+        return RemoteDevice.open(
+                RemoteOptions.of(node(copy).guestExports().getFirst()).withDeadlines(TIMEOUT, TIMEOUT));
     }
 
     @Override
-void disconnect() {
+    void disconnect() {
         RemoteDevice last = client;
         client = null;
         if (last != null) {
@@ -196,7 +201,8 @@ void disconnect() {
 
     /// Waits until a node serves. Where a limit expects that none will, the operator helps.
     private int awaitPrimary() {
-        long deadline = System.nanoTime() + Duration.ofSeconds(cell.kind().hasMembers() ? 25 : 10).toNanos();
+        long deadline = System.nanoTime()
+                + Duration.ofSeconds(cell.kind().hasMembers() ? 25 : 10).toNanos();
         boolean mayHelp = judge.waives(Clause.UNATTENDED);
         AtomicInteger found = new AtomicInteger();
         until("a serving primary", () -> {
@@ -204,7 +210,9 @@ void disconnect() {
             for (int copy : nodes.keySet()) {
                 Status status = node(copy).status();
                 // This saves the seconds for which a primary waits before it resynchronises a peer.
-                if (status.role() == Role.PRIMARY && status.state() == State.DEGRADED && nodes.size() == cell.kind().copies) {
+                if (status.role() == Role.PRIMARY
+                        && status.state() == State.DEGRADED
+                        && nodes.size() == cell.kind().copies) {
                     boolean _ = accepts(() -> node(copy).resync(false));
                 }
                 if (serves(status)) {
@@ -230,7 +238,8 @@ void disconnect() {
     }
 
     private static boolean serves(Status status) {
-        return status.role() == Role.PRIMARY && Boolean.TRUE.equals(Objects.requireNonNull(status.health()).canServe());
+        return status.role() == Role.PRIMARY
+                && Boolean.TRUE.equals(Objects.requireNonNull(status.health()).canServe());
     }
 
     private static boolean accepts(Step command) throws Exception {
@@ -254,24 +263,25 @@ void disconnect() {
     /// Follows the advice for a node that has failed, or has not started.
     private void revive() throws Exception {
         int victim = cell.victim();
-            if (nodes.containsKey(victim) && health(victim).disk() == DiskState.FAILED && !cell.has(Part.DATA)) {
-                judge.repairDrive();
-            }
-            if (nodes.containsKey(victim) && node(victim).status().state() == State.FAILED) {
+        if (nodes.containsKey(victim) && health(victim).disk() == DiskState.FAILED && !cell.has(Part.DATA)) {
             judge.repairDrive();
-                stop(List.of(victim));
+        }
+        if (nodes.containsKey(victim) && node(victim).status().state() == State.FAILED) {
+            judge.repairDrive();
+            stop(List.of(victim));
+        }
+        if (!nodes.containsKey(victim)) {
+            if (!Files.exists(image(victim))) {
+                createImage(victim, Files.size(image(1 - victim)));
             }
-            if (!nodes.containsKey(victim)) {
-                if (!Files.exists(image(victim))) {
-                    createImage(victim, Files.size(image(1 - victim)));
-                }
-                start(victim);
-            }
-            
+            start(victim);
+        }
     }
 
     boolean isInSync() {
-        return nodes.values().stream().map(ReplicaNode::status).allMatch(it -> it.state() == State.RUNNING && it.inSync());
+        return nodes.values().stream()
+                .map(ReplicaNode::status)
+                .allMatch(it -> it.state() == State.RUNNING && it.inSync());
     }
 
     /// Makes a copy the primary.
@@ -303,7 +313,7 @@ void disconnect() {
     /// Promotes the secondary to its checkpoint. The primary is down.
     void rollBack() throws Exception {
         disconnect();
-until("the loss of the primary", () -> node(1).status().state() != State.RUNNING);
+        until("the loss of the primary", () -> node(1).status().state() != State.RUNNING);
         node(1).failover(FailoverTo.CHECKPOINT, false);
     }
 
@@ -320,28 +330,33 @@ until("the loss of the primary", () -> node(1).status().state() != State.RUNNING
     }
 
     void deleteSnapshot(Nonce id) {
-snapshots.remove(id);
-deleted.add(id);
-retainSnapshots();
-}
+        snapshots.remove(id);
+        deleted.add(id);
+        retainSnapshots();
+    }
 
-private void retainSnapshots() {
+    private void retainSnapshots() {
         if (!snapshots.isEmpty()) {
             nodes.values().forEach(node -> node.snapshots().retain(Set.copyOf(snapshots), Set.copyOf(deleted)));
         }
     }
 
     /// Waits until every member has a snapshot, and has stopped deleting the files of others.
-void awaitSnapshot(Nonce id) {
-Set<String> ids = deleted.stream().map(Nonce::toString).collect(Collectors.toSet());
-until("the snapshot on every member", () -> copies().stream().allMatch(copy -> hasSnapshot(copy, id) && !node(copy).snapshots().isReclaiming(ids)));
-}
+    void awaitSnapshot(Nonce id) {
+        Set<String> ids = deleted.stream().map(Nonce::toString).collect(Collectors.toSet());
+        until(
+                "the snapshot on every member",
+                () -> copies().stream()
+                        .allMatch(copy ->
+                                hasSnapshot(copy, id) && !node(copy).snapshots().isReclaiming(ids)));
+    }
 
-private boolean hasSnapshot(int copy, Nonce id) {
-return nodes.containsKey(copy) && node(copy).snapshots().list().stream().anyMatch(it -> it.id().equals(id));
-}
+    private boolean hasSnapshot(int copy, Nonce id) {
+        return nodes.containsKey(copy)
+                && node(copy).snapshots().list().stream().anyMatch(it -> it.id().equals(id));
+    }
 
-/// Reverts as the cluster's service does, which first checks the primary's copy of the snapshot.
+    /// Reverts as the cluster's service does, which first checks the primary's copy of the snapshot.
     void revert(Nonce id) throws Exception {
         disconnect();
         ReplicaSnapshots primary = node(awaitPrimary()).snapshots();
@@ -366,9 +381,12 @@ return nodes.containsKey(copy) && node(copy).snapshots().list().stream().anyMatc
     @Override
     boolean verify() throws Exception {
         return scan(offset -> VerifyRequest.of(offset, false)).stream()
-                        .allMatch(it -> it.verified().differing().isEmpty() && it.verified().snapshots().isEmpty())
+                        .allMatch(it -> it.verified().differing().isEmpty()
+                                && it.verified().snapshots().isEmpty())
                 && isInSync()
-                && nodes.values().stream().flatMap(it -> it.integrity().stream()).allMatch(it -> it.lostBytes() == 0);
+                && nodes.values().stream()
+                        .flatMap(it -> it.integrity().stream())
+                        .allMatch(it -> it.lostBytes() == 0);
     }
 
     @Override
@@ -376,8 +394,9 @@ return nodes.containsKey(copy) && node(copy).snapshots().list().stream().anyMatc
         if (scan(offset -> VerifyRequest.of(offset, true)).stream().anyMatch(it -> it.differingBytes() > 0)) {
             judge.breach(Clause.DECIDED, "the repair needs --prefer");
             // Where a bitmap lacks a mark, the client has seen the primary's version.
-int good = cell.has(Part.BITMAP) ? awaitPrimary() : 1 - cell.victim();
-            String preferred = cell.kind().hasMembers() ? name(good) : node(good).status().roleLabel();
+            int good = cell.has(Part.BITMAP) ? awaitPrimary() : 1 - cell.victim();
+            String preferred =
+                    cell.kind().hasMembers() ? name(good) : node(good).status().roleLabel();
             List<VerifyStep> _ = scan(offset -> VerifyRequest.preferring(offset, preferred));
         }
     }
@@ -413,6 +432,14 @@ int good = cell.has(Part.BITMAP) ? awaitPrimary() : 1 - cell.victim();
 
     private String describe(int copy) {
         Status status = node(copy).status();
-        return "%n    %s: %s %s %s, error: %s, advice: %s, %s".formatted(name(copy), status.role(), status.state(), health(copy).disk(), status.error(), status.advice(), node(copy).integrity().orElse(null));
+        return "%n    %s: %s %s %s, error: %s, advice: %s, %s"
+                .formatted(
+                        name(copy),
+                        status.role(),
+                        status.state(),
+                        health(copy).disk(),
+                        status.error(),
+                        status.advice(),
+                        node(copy).integrity().orElse(null));
     }
 }

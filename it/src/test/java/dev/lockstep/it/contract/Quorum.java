@@ -30,7 +30,7 @@ final class Quorum extends Redundancy {
     private static final long BITMAP_AT = 512 << 10;
 
     private final Graph graph = new Graph();
-private @Nullable Opened opened;
+    private @Nullable Opened opened;
 
     Quorum(Cell cell, Path directory, Judge judge) {
         super(cell, directory, judge);
@@ -69,9 +69,7 @@ private @Nullable Opened opened;
     }
 
     private void open() throws BlockException {
-        List<Option> children = copies().stream()
-                .<Option>map(this::child)
-                .toList();
+        List<Option> children = copies().stream().<Option>map(this::child).toList();
         Options tree = Options.EMPTY.with("driver", "quorum").with("children", new Option.Items(children));
         tree = cell.has(Kind.QUORUM_VOTE)
                 ? tree.with("vote-threshold", "2").with("rewrite-corrupted", "on")
@@ -80,18 +78,23 @@ private @Nullable Opened opened;
     }
 
     private Options child(int copy) {
-return Options.EMPTY.with("driver", "file").with("filename", link(copy).resolve(IMAGE).toString());
-}
+        return Options.EMPTY
+                .with("driver", "file")
+                .with("filename", link(copy).resolve(IMAGE).toString());
+    }
 
-private QuorumDevice device() {
+    private QuorumDevice device() {
         return (QuorumDevice) Objects.requireNonNull(opened).root().bare();
     }
 
     private ChildStatus status(int copy) {
-return device().status().stream().filter(it -> it.name().endsWith(name(copy) + "/" + IMAGE)).findFirst().orElseThrow();
-}
+        return device().status().stream()
+                .filter(it -> it.name().endsWith(name(copy) + "/" + IMAGE))
+                .findFirst()
+                .orElseThrow();
+    }
 
-@Override
+    @Override
     BlockDevice client() {
         return new Gate(device());
     }
@@ -123,13 +126,18 @@ return device().status().stream().filter(it -> it.name().endsWith(name(copy) + "
                     return false;
                 }
                 createImage(victim, device().size());
-device().replace(status(victim).name(), QuorumEdge.beside(graph, Objects.requireNonNull(opened).root(), Registry.ofCore(), child(victim)), (_, _) -> {});
-}
-boolean isCurrent = device().status().stream().allMatch(it -> it.state().compareTo(ChildStatus.State.DAMAGED) <= 0);
-if (!isCurrent && judge.waives(Clause.DECIDED)) {
-repair();
-}
-return isCurrent;
+                device().replace(
+                                status(victim).name(),
+                                QuorumEdge.beside(
+                                        graph, Objects.requireNonNull(opened).root(), Registry.ofCore(), child(victim)),
+                                (_, _) -> {});
+            }
+            boolean isCurrent =
+                    device().status().stream().allMatch(it -> it.state().compareTo(ChildStatus.State.DAMAGED) <= 0);
+            if (!isCurrent && judge.waives(Clause.DECIDED)) {
+                repair();
+            }
+            return isCurrent;
         });
     }
 
@@ -149,7 +157,7 @@ return isCurrent;
         if (device().verify(true, null, (_, _) -> {}) > 0) {
             judge.breach(Clause.DECIDED, "the repair needs --prefer");
             int good = cell.victim() == 0 ? copies().getLast() : 0;
-assertEquals(0, device().verify(true, status(good).name(), (_, _) -> {}));
+            assertEquals(0, device().verify(true, status(good).name(), (_, _) -> {}));
         }
     }
 
@@ -164,6 +172,10 @@ assertEquals(0, device().verify(true, status(good).name(), (_, _) -> {}));
 
     @Override
     public String toString() {
-        return opened == null ? "" : device().status().stream().map(it -> "%n    %s: %s".formatted(it.state(), it.problem())).collect(Collectors.joining());
+        return opened == null
+                ? ""
+                : device().status().stream()
+                        .map(it -> "%n    %s: %s".formatted(it.state(), it.problem()))
+                        .collect(Collectors.joining());
     }
 }

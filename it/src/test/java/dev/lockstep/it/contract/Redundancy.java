@@ -73,7 +73,8 @@ abstract class Redundancy implements Closeable {
 
     /// Waits for a condition, with pauses that grow so that a waiting cell costs little.
     static void until(String what, Callable<Boolean> condition) {
-        await(what).dontCatchUncaughtExceptions()
+        await(what)
+                .dontCatchUncaughtExceptions()
                 .pollInSameThread()
                 .pollDelay(Duration.ZERO)
                 .pollInterval((count, _) -> Duration.ofMillis(Math.min(700, 100L * count)))
@@ -85,20 +86,20 @@ abstract class Redundancy implements Closeable {
     abstract List<String> files(Part part);
 
     /// Whether damage to a part may hit the page at an offset of its files.
-boolean holds(Part part, long offset) {
-return part != Part.DATA || offset == Scenario.DAMAGED;
-}
+    boolean holds(Part part, long offset) {
+        return part != Part.DATA || offset == Scenario.DAMAGED;
+    }
 
-/// Starts on empty images, and returns when all are in sync.
+    /// Starts on empty images, and returns when all are in sync.
     abstract void create() throws Exception;
 
     /// Returns the disk of the client, which stays connected until its host stops.
     abstract BlockDevice client() throws Exception;
 
     /// Makes the next [#client] a new connection, if it is one.
-void disconnect() {}
+    void disconnect() {}
 
-/// Stops copies cleanly.
+    /// Stops copies cleanly.
     abstract void stop(List<Integer> copies) throws Exception;
 
     /// Ends the processes of copies whose drives have lost power.

@@ -25,7 +25,8 @@ class RedundancyContractIT {
     @Test
     @NeedsPeers
     @Timeout(value = 1, unit = TimeUnit.HOURS)
-    void one_damaged_copy_harms_no_client(@TempDir Path build, @TempDir(factory = MemoryTempDir.class) Path drives) throws Exception {
+    void one_damaged_copy_harms_no_client(@TempDir Path build, @TempDir(factory = MemoryTempDir.class) Path drives)
+            throws Exception {
         Path library = build.resolve("faulty-drive.so");
         Host.run("gcc", "-O1", "-shared", "-fPIC", "-o", library.toString(), "rigs/faulty-drive.c");
         Path logs = Files.createTempDirectory(Path.of("target").toAbsolutePath(), "contract-");
@@ -62,7 +63,8 @@ class RedundancyContractIT {
         System.getProperties().stringPropertyNames().stream()
                 .filter(name -> name.startsWith("lockstep."))
                 .forEach(name -> command.add("-D" + name + "=" + System.getProperty(name)));
-        command.addAll(List.of("-cp", System.getProperty("java.class.path"), ContractRunner.class.getName(), drives.toString()));
+        command.addAll(List.of(
+                "-cp", System.getProperty("java.class.path"), ContractRunner.class.getName(), drives.toString()));
         return command;
     }
 

@@ -50,11 +50,11 @@ final class Scenario implements Redundancy.Judge, Closeable {
     final Set<Limit> limits = EnumSet.noneOf(Limit.class);
 
     private Cell cell;
-private boolean isCreated;
+    private boolean isCreated;
     private final Random random;
     private final Redundancy disk;
     /// The two newest snapshots.
-private final SequencedMap<Nonce, byte[]> snapshots = new LinkedHashMap<>();
+    private final SequencedMap<Nonce, byte[]> snapshots = new LinkedHashMap<>();
     private byte[] content = new byte[SIZE];
     private byte[] checkpoint = content;
     private final Injury injury;
@@ -64,7 +64,7 @@ private final SequencedMap<Nonce, byte[]> snapshots = new LinkedHashMap<>();
         this.cell = cell;
         random = Seeds.scrambled(Seeds.get() * 31 + cell.toString().hashCode());
         disk = cell.kind().isQuorum() ? new Quorum(cell, directory, this) : new Nodes(cell, directory, this, arbiter);
-injury = new Injury(cell, disk, random);
+        injury = new Injury(cell, disk, random);
     }
 
     void run(Cell next) throws Exception {
@@ -78,14 +78,14 @@ injury = new Injury(cell, disk, random);
         prepare();
         operate();
         checkReads();
-checkSnapshots();
+        checkSnapshots();
         write(LATER + BLOCK, BLOCK, WriteFlag.DURABLE);
         if (!isRollback() && !waives(Clause.NO_ROLLBACK)) {
-checkGoodCopy();
-}
+            checkGoodCopy();
+        }
         repair();
         checkReads();
-injury.close();
+        injury.close();
     }
 
     private void create() throws Exception {
@@ -113,7 +113,10 @@ injury.close();
         }
         write(0, SIZE, WriteFlag.DURABLE);
         // Snapshots are the most expensive part of a cell.
-if (cell.kind().hasMembers() && (snapshots.isEmpty() ? cell.has(Part.DATA, Part.JOURNAL, Operation.REVERT) : cell.has(Part.DATA) && random.nextBoolean())) {
+        if (cell.kind().hasMembers()
+                && (snapshots.isEmpty()
+                        ? cell.has(Part.DATA, Part.JOURNAL, Operation.REVERT)
+                        : cell.has(Part.DATA) && random.nextBoolean())) {
             snapshot();
         }
         if (cell.has(Part.DATA) || (cell.has(Part.JOURNAL) && cell.kind().hasMembers())) {
@@ -125,12 +128,12 @@ if (cell.kind().hasMembers() && (snapshots.isEmpty() ? cell.has(Part.DATA, Part.
         if (cell.kind().hasCheckpoints()) {
             command(nodes()::checkpoint);
             checkpoint = content.clone();
-if (cell.has(Part.JOURNAL)) {
-injury.remember();
-}
+            if (cell.has(Part.JOURNAL)) {
+                injury.remember();
+            }
         }
         snapshots.keySet().forEach(id -> nodes().awaitSnapshot(id));
-write(0, BLOCK, WriteFlag.DURABLE);
+        write(0, BLOCK, WriteFlag.DURABLE);
         // Rot and read errors may hit a block that the snapshot or the checkpoint still shares with the disk.
         if (cell.has(Damage.OLDER, Damage.DROPPED_WRITE) || random.nextBoolean()) {
             write(DAMAGED, BLOCK, WriteFlag.DURABLE);
@@ -203,14 +206,14 @@ write(0, BLOCK, WriteFlag.DURABLE);
             awaitResync();
         }
         boolean survives = copies.size() == 1 && (cell.has(Operation.CRASH) || cell.kind().copies > 2);
-            request(() -> {
-                if (Arrays.equals(flushed, DiskModel.read(disk.client(), LATER, BLOCK))) {
-                    if (survives) {
-breach(Clause.UNFLUSHED_WRITE, "an acknowledged write is lost");
-}
-System.arraycopy(flushed, 0, content, LATER, BLOCK);
-}
-});
+        request(() -> {
+            if (Arrays.equals(flushed, DiskModel.read(disk.client(), LATER, BLOCK))) {
+                if (survives) {
+                    breach(Clause.UNFLUSHED_WRITE, "an acknowledged write is lost");
+                }
+                System.arraycopy(flushed, 0, content, LATER, BLOCK);
+            }
+        });
     }
 
     private void cutPower(List<Integer> copies) throws Exception {
@@ -222,15 +225,17 @@ System.arraycopy(flushed, 0, content, LATER, BLOCK);
 
     private void snapshot() throws Exception {
         command(() -> snapshots.put(nodes().snapshot(), content.clone()));
-if (snapshots.size() > 2) {
-nodes().deleteSnapshot(Objects.requireNonNull(snapshots.pollFirstEntry()).getKey());
-}
+        if (snapshots.size() > 2) {
+            nodes().deleteSnapshot(
+                            Objects.requireNonNull(snapshots.pollFirstEntry()).getKey());
+        }
     }
 
     private void revert() throws Exception {
         snapshot();
         write(DAMAGED, BLOCK, WriteFlag.DURABLE);
-        for (Map.Entry<Nonce, byte[]> snapshot : List.copyOf(snapshots.entrySet()).reversed()) {
+        for (Map.Entry<Nonce, byte[]> snapshot :
+                List.copyOf(snapshots.entrySet()).reversed()) {
             command(() -> nodes().revert(snapshot.getKey()));
             content = snapshot.getValue().clone();
             checkReads();
@@ -253,9 +258,9 @@ nodes().deleteSnapshot(Objects.requireNonNull(snapshots.pollFirstEntry()).getKey
             breach(Clause.REVERTIBLE, e.description());
         }
         disk.start();
-}
+    }
 
-/// Runs an operator's command. It may be rejected because of the damage, but must work after the repair.
+    /// Runs an operator's command. It may be rejected because of the damage, but must work after the repair.
     private void command(Redundancy.Step command) throws Exception {
         try {
             command.run();
@@ -350,31 +355,33 @@ nodes().deleteSnapshot(Objects.requireNonNull(snapshots.pollFirstEntry()).getKey
     /// Writes the data again after a limit has cost some. The snapshots may share the loss.
     private void restoreBackup() throws Exception {
         retry("the restore", () -> {
-disk.disconnect();
-disk.client().write(0, ByteBuffer.wrap(content), WriteFlag.DURABLE);
-return true;
-});
+            disk.disconnect();
+            disk.client().write(0, ByteBuffer.wrap(content), WriteFlag.DURABLE);
+            return true;
+        });
         snapshots.clear();
     }
 
     private void checkReads() throws Exception {
         request(() -> {
             byte[] found = DiskModel.read(disk.client(), 0, content.length);
-Optional<String> wrong = difference("the disk", content, found);
+            Optional<String> wrong = difference("the disk", content, found);
             if (wrong.isPresent()) {
                 breach(isRolledBack(found) ? Clause.NO_ROLLBACK : Clause.RIGHT_DATA, wrong.get());
                 restoreBackup();
             }
         });
-        }
+    }
 
-private boolean isRolledBack(byte[] found) {
+    private boolean isRolledBack(byte[] found) {
         byte[] earlier = Arrays.copyOf(checkpoint, found.length);
-        return waives(Clause.NO_ROLLBACK) && IntStream.range(0, found.length).allMatch(at -> found[at] == content[at] || found[at] == earlier[at]);
+        return waives(Clause.NO_ROLLBACK)
+                && IntStream.range(0, found.length)
+                        .allMatch(at -> found[at] == content[at] || found[at] == earlier[at]);
     }
 
     private void checkSnapshots() {
-for (Nonce id : snapshots.keySet()) {
+        for (Nonce id : snapshots.keySet()) {
             if (checkSnapshot(id) == 0) {
                 breach(Clause.REVERTIBLE, "no member can read the snapshot");
             }
@@ -387,7 +394,10 @@ for (Nonce id : snapshots.keySet()) {
         for (int copy : disk.copies()) {
             Optional<byte[]> found = nodes().readSnapshot(copy, id);
             if (found.isPresent()) {
-                checkData("the snapshot on " + Redundancy.name(copy), Objects.requireNonNull(snapshots.get(id)), found.get());
+                checkData(
+                        "the snapshot on " + Redundancy.name(copy),
+                        Objects.requireNonNull(snapshots.get(id)),
+                        found.get());
                 readable++;
             }
         }
@@ -412,7 +422,14 @@ for (Nonce id : snapshots.keySet()) {
     /// A good copy may still be catching up with other blocks, but never loses the one that the damage has hit.
     private void checkGoodCopy() throws IOException {
         for (int copy : disk.copies()) {
-            if (copy != cell.victim() && Arrays.equals(content, DAMAGED, DAMAGED + BLOCK, Files.readAllBytes(disk.image(copy)), DAMAGED, DAMAGED + BLOCK)) {
+            if (copy != cell.victim()
+                    && Arrays.equals(
+                            content,
+                            DAMAGED,
+                            DAMAGED + BLOCK,
+                            Files.readAllBytes(disk.image(copy)),
+                            DAMAGED,
+                            DAMAGED + BLOCK)) {
                 return;
             }
         }
@@ -453,8 +470,6 @@ for (Nonce id : snapshots.keySet()) {
     private Nodes nodes() {
         return (Nodes) disk;
     }
-
-    
 
     String damagedPlace() {
         return String.valueOf(injury);
