@@ -45,6 +45,7 @@ final class SegmentList {
     /// Exceeds the number of stores, so that it overtakes a list whose number is unknown.
     private static final long LOSS_STEP = 1L << 32;
 
+    private static final int PAGE_BYTES = 4096;
     private static final int ROW_BYTES = 18;
     private static final int NEEDS_MERGE = 1;
     private static final int DAMAGED = 2;
@@ -183,7 +184,8 @@ final class SegmentList {
                     BlockException.Kind.NO_SPACE, "the snapshots have too many segments; delete the oldest snapshot");
         }
         JournalEntry entry = new JournalEntry(JournalEntry.Kind.LIST, ++sequence, 0, links.size(), rows.flip());
-        ByteBuffer bytes = littleEndian(entry.bytes());
+        // Only a write of a whole page replaces a bad sector.
+        ByteBuffer bytes = littleEndian(Math.ceilDiv(entry.bytes(), PAGE_BYTES) * PAGE_BYTES);
         entry.put(bytes);
         isRedundant = false;
         List<String> present = directory.namesIfPresent();
@@ -194,7 +196,7 @@ final class SegmentList {
             String name = FILES.get(first);
             try (BlockDevice device = present.contains(name) ? directory.open(name) : directory.create(name)) {
                 HostFile file = HostFile.ofData(new Gate(device));
-                file.write(0, bytes.duplicate().flip());
+                file.write(0, bytes.slice(0, Math.clamp(device.size(), entry.bytes(), bytes.capacity())));
                 file.sync();
             }
             first = 1 - first;
