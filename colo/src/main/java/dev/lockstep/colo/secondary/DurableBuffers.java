@@ -154,14 +154,18 @@ final class DurableBuffers implements BufferSource {
         }
     }
 
-    /// Files whose sync has failed stay unusable while they are open, so they are opened again.
+    /// Files whose sync has failed stay unusable while they are open, so they are opened again. Those with
+    /// a bad sector are replaced.
     private Layers emptyNextSet(Gate disk, ByteBudget budget) throws BlockException {
         try {
             return sets.get(nextSet).fresh(disk, budget);
         } catch (BlockException e) {
             // A closed file is left by an earlier attempt that could not open the set.
             if (!Flusher.isPermanent(e) && e.kind() != Kind.GONE) {
-                throw e;
+                if (e.kind() != Kind.IO) {
+                    throw e;
+                }
+                sets.get(nextSet).delete();
             }
             files.closeAll(SETS.get(nextSet) + ".");
             sets.set(nextSet, new BufferSet(files, SETS.get(nextSet)));
