@@ -339,6 +339,11 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         }
     }
 
+    /// Whether every block is unsettled, as after [#unsettle]. It does not block.
+    public boolean isWhollyUnsettled() {
+        return ledger.next(Entry.UNSETTLED, 0).equals(new Run(0, store.blocks()));
+    }
+
     /// Makes the unsettled blocks unchecked, so that their checksums no longer count against them. It does not block.
     public void uncheckUnsettled() {
         ledger.runs(Entry.UNSETTLED).forEach(run -> ledger.add(Entry.UNCHECKED, run.first(), run.end()));

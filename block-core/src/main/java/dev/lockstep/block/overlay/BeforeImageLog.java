@@ -26,8 +26,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// Holes and zero blocks are recorded without data. Each block has a checksum, which every read
 /// verifies. Data that is all zeroes therefore has another meaning: the disk had a [BadBlock] there, so the
-/// before-image
-/// is lost, and its reads fail in the same way.
+/// before-image is lost, and its reads fail in the same way.
 ///
 /// **Locks.** Saving holds its range exclusively until the blocks are in the index. A read holds its
 /// range shared from the lookup to the end of its read of the disk. A writer that finds its range in

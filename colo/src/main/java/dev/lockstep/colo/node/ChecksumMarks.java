@@ -12,6 +12,8 @@ import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.colo.primary.IoGuard;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -65,6 +67,14 @@ final class ChecksumMarks extends ResizableFilter {
     /// Whether the last run may have modified an image at a time. Call it before [#start].
     boolean explainsModification(long epochMillis) {
         return epochMillis <= path.toFile().lastModified() + TOUCHED_WITHIN_MILLIS;
+    }
+
+    /// Whether an image has received an earlier modification time after a crash of the last run, as from `cp -p`.
+    /// Call it before [#start].
+    boolean predatesRestore(StateFile state) {
+        long touched = path.toFile().lastModified();
+        return state.record().filter(DurableRecord::open).isPresent()
+                && state.foundMarks().hasBackdatedFile(touched - TOUCHED_WITHIN_MILLIS, touched + TOUCHED_WITHIN_MILLIS);
     }
 
     /// Applies the marks that a crash has left, and begins without any for the disk's present size. No write is in

@@ -100,6 +100,9 @@ final class NodeChecksums implements AutoCloseable {
         if (isEnabled) {
             checkReaders();
             open(options.settings.members().self().isEmpty() && !hasMembers(stateFile.enrolment()));
+            if (mayBeTampered && options.force && options.role.equals(Optional.of(Role.PRIMARY))) {
+                acceptChanges();
+            }
         }
     }
 
@@ -181,6 +184,8 @@ final class NodeChecksums implements AutoCloseable {
         try (Closeable _ = busy::release) {
             own.delete();
             pairMarks = null;
+            // A member settles without a comparison, which would make damage trusted.
+            current.device.uncheckUnsettled();
             current.device.setSettlesByComparison(false);
             current.device.flush();
             start();
@@ -217,9 +222,13 @@ final class NodeChecksums implements AutoCloseable {
                 } else {
                     device.invalidate(0);
                 }
-            } else if (own != null && mayHaveChanged(own)) {
-                device.unsettle();
-                isUnconfirmed = true;
+            } else if (own != null) {
+                if (mayHaveChanged(own)) {
+                    device.unsettle();
+                }
+                // An earlier start may have found the change.
+                isUnconfirmed = device.isWhollyUnsettled();
+                mayBeTampered = own.predatesRestore(stateFile);
             }
             device.setLabel(stateFile.sequence());
             device.sync();

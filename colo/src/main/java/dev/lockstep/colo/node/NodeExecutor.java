@@ -163,7 +163,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
                 stateFile.modifiedMillis(),
                 stateFile.storedMillis(),
                 Optional.of(stateFile.nodeId()));
-        checksums.mayBeTampered = Machine.mayBeTampered(stored);
+        if (Machine.mayBeTampered(stored)) {
+            checksums.mayBeTampered = true;
+        }
         StartDecision decision = StartDecision.decide(stored, options.role, options.force);
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);

@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
+import dev.lockstep.block.checksum.BlockCopy;
 import dev.lockstep.block.checksum.BlockCopy.Check;
 import dev.lockstep.block.checksum.BlockVerdict;
 import dev.lockstep.block.checksum.BlockVerdict.Voters;
@@ -179,6 +180,27 @@ final class BlockRecovery {
             local.replace(run);
         }
         return disputed;
+    }
+
+    /// Corrects the peer's data in a buffer, before a crashed primary copies it back. The verdict prefers the peer,
+    /// which may have newer writes. A disk that is copied back whole may have been restored, and has no vote.
+    void keepRightBlocks(long offset, ByteBuffer ours, ByteBuffer theirs) throws BlockException {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        if (checksums == null || local.replacesPeer()) {
+            return;
+        }
+        PeerCopy copy = new PeerCopy(peer, offset, ours.limit());
+        for (int at = 0; at < ours.limit(); at += BLOCK_BYTES) {
+            ByteBuffer own = block(ours, at);
+            if (!own.equals(block(theirs, at)) && checksums.evidence().matches(offset + at, own)) {
+                List<BlockCopy> copies = List.of(
+                        BlockCopy.of(0, Check.MATCHING),
+                        BlockCopy.of(1, copy.check(at / BLOCK_BYTES, BlockCopy.Proof.NONE)));
+                if (BlockVerdict.of(copies, Voters.ALL, 1).right() == 0) {
+                    block(theirs, at).put(own);
+                }
+            }
+        }
     }
 
     /// Records on the peer that the checksums of some blocks, which it has just received, prove nothing.

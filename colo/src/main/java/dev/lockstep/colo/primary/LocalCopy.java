@@ -100,7 +100,6 @@ final class LocalCopy {
     /// Reads a range, and returns the error if it is one that a rewrite may cure. The buffer's position then stays.
     @Nullable
     BlockException tryRead(long offset, ByteBuffer target) throws BlockException {
-
         try {
             unreported.read(offset, target.duplicate());
             target.position(target.limit());

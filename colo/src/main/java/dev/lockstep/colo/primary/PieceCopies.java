@@ -88,6 +88,12 @@ final class PieceCopies {
         return verdicts;
     }
 
+    /// Whether a copy's node has recorded one of the blocks from `from` to before `to` as undecided.
+    boolean isUndecided(int copy, int from, int to) throws BlockException {
+        BlockDevice scrub = scrub(copy);
+        return scrub != null && !ScrubDevice.undecided(scrub, offset(from), length(from, to)).isEmpty();
+    }
+
     private @Nullable BlockDevice scrub(int copy) {
         return copy == 0 ? localScrub : peers.get(copy - 1).scrub();
     }

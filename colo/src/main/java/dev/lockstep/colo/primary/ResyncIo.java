@@ -165,16 +165,25 @@ final class ResyncIo {
             if (e.kind() != BlockException.Kind.IO) {
                 throw e;
             }
-            for (int at = 0;
-                    ours.limit() > BlockChecksums.BLOCK_BYTES && at < ours.limit();
-                    at += BlockChecksums.BLOCK_BYTES) {
-                int length = Math.min(BlockChecksums.BLOCK_BYTES, ours.limit() - at);
-                copyBack(offset + at, ours.slice(at, length), theirs.slice(at, length));
+            if (ours.limit() > BLOCK_BYTES) {
+                copyBackEachBlock(offset, ours, theirs);
             }
             return;
         }
-        if (!BadBlock.tryRead(local::read, offset, ours) || !ours.equals(theirs)) {
+        boolean isReadable = BadBlock.tryRead(local::read, offset, ours);
+        if (!isReadable && ours.limit() > BLOCK_BYTES) {
+            copyBackEachBlock(offset, ours, theirs);
+        } else if (!isReadable) {
             local.write(offset, theirs, WriteFlag.NONE);
+        } else if (!ours.equals(theirs)) {
+            new BlockRecovery(localCopy, replica).keepRightBlocks(offset, ours, theirs);
+            local.write(offset, theirs, WriteFlag.NONE);
+        }
+    }
+
+    private void copyBackEachBlock(long offset, ByteBuffer ours, ByteBuffer theirs) throws BlockException {
+        for (int block = 0; block * BLOCK_BYTES < ours.limit(); block++) {
+            copyBack(offset + (long) block * BLOCK_BYTES, RangeCopies.block(ours, block), RangeCopies.block(theirs, block));
         }
     }
 

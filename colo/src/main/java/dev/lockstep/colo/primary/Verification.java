@@ -198,6 +198,10 @@ final class Verification {
         report(verdict, offset, length);
 
         rewrite(offset, content.get(), verdict.wrong(), wasReadable, repair);
+        if (voter.isEmpty() && piece.isUndecided(verdict.right(), from, to)) {
+            // Only a write ends that record, which would keep the block's checksum from counting.
+            rewrite(offset, content.get(), List.of(verdict.right()), false, repair);
+        }
         for (int copy : verdict.wrong()) {
             piece.countRepair(copy, from, to);
         }

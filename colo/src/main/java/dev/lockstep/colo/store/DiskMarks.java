@@ -47,6 +47,7 @@ public final class DiskMarks {
     /// @param place where the disk is
     /// @param proofs which disk it is; empty if nothing identifies it
     /// @param modified a regular file's modification time
+    /// @param changed when a regular file's data or attributes last changed, which no program can set
     /// @param hasBirthTime whether the file system reports a time of birth. Otherwise Java reports the
     ///     modification time in its place
     private record Marks(
@@ -55,6 +56,7 @@ public final class DiskMarks {
             String place,
             List<String> proofs,
             @Nullable FileTime modified,
+            @Nullable FileTime changed,
             boolean hasBirthTime) {}
 
     private final List<Marks> disks;
@@ -78,6 +80,7 @@ public final class DiskMarks {
                     lines.getFirst(),
                     lines.subList(1, lines.size()),
                     modified(disk),
+                    regular && file != null ? (FileTime) Files.getAttribute(file, "unix:ctime") : null,
                     regular && file != null && ImageIdentity.reportsBirthTime(file)));
         }
         return new DiskMarks(all);
@@ -280,6 +283,15 @@ public final class DiskMarks {
             return List.of("disk " + disk.image());
         }
         return StoredFile.marks(disk.place()).stream().map("disk "::concat).toList();
+    }
+
+    /// Whether a file has a modification time before one instant, although it has changed after another.
+    public boolean hasBackdatedFile(long modifiedBeforeMillis, long changedAfterMillis) {
+        return disks.stream()
+                .anyMatch(disk -> disk.modified() instanceof FileTime modified
+                        && disk.changed() instanceof FileTime changed
+                        && modified.toMillis() < modifiedBeforeMillis
+                        && changed.toMillis() > changedAfterMillis);
     }
 
     /// Returns when one of the regular files was last modified before the marks were read; 0 if there is none.

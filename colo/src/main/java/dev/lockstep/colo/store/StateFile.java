@@ -57,7 +57,7 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
     private Optional<Enrolment> enrolment;
     private long stamp;
     private final Nonce nodeId;
-    private long modifiedMillis;
+    private final DiskMarks foundMarks;
 
     /// The line `checksums` as it was read.
     private final Optional<ChecksumVersion> foundChecksums;
@@ -74,7 +74,8 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private DiskIdentity identity;
 
-    private StateFile(Path path, LockFile lockFile, DiskIdentity identity, Optional<Slot> newest) {
+    private StateFile(Path path, LockFile lockFile, DiskMarks marks, DiskIdentity identity, Optional<Slot> newest) {
+        this.foundMarks = marks;
         this.path = path;
         this.lockFile = lockFile;
         this.identity = identity;
@@ -118,8 +119,7 @@ UUID drawn = UUID.randomUUID();
                             WriteIntentFile.recordedDiskBytes(bitmap(path)),
                             newest.get().enrolment().isPresent());
             StateFile file = new StateFile(
-                    path, lockFile, identity, identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
-            file.modifiedMillis = marks.modifiedMillis();
+                    path, lockFile, marks, identity, identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
             if (newest.isEmpty()) {
                 file.prepare();
             }
@@ -219,7 +219,14 @@ UUID drawn = UUID.randomUUID();
 
     /// Returns when a disk was last written before it was opened; 0 if that is unknown.
     public long modifiedMillis() {
-        return modifiedMillis;
+        return foundMarks.modifiedMillis();
+    }
+
+    /// Returns the marks that the disks had at the start.
+    ///
+    /// @hidden
+    public DiskMarks foundMarks() {
+        return foundMarks;
     }
 
     /// Returns when the last record was stored; 0 if there is none.

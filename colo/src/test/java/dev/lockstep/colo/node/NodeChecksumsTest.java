@@ -20,8 +20,10 @@ import dev.lockstep.colo.machine.Enrolment;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Standing;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -66,9 +68,21 @@ class NodeChecksumsTest {
     }
 
     private void start() throws IOException {
+        start(false);
+    }
+
+    private void start(boolean isPair) throws IOException {
         Disks disks = Disks.lone(directory.resolve("disk"), "raw");
         MemberFixture fixture = new MemberFixture(directory);
-        NodeOptions options = fixture.options(disks);
+        NodeOptions options = isPair
+                ? NodeOptions.builder("vm1", disks)
+                        .role(Role.SECONDARY)
+                        .state(directory.resolve("pair"))
+                        .listen(new Address.Unix(directory.resolve("target")))
+                        .export(new Address.Unix(directory.resolve("guest")))
+                        .monitor(new Address.Unix(directory.resolve("monitor")))
+                        .build()
+                : fixture.options(disks);
         monitor = new ColoMonitor(() -> {
             throw new UnsupportedOperationException();
         });
@@ -199,6 +213,19 @@ class NodeChecksumsTest {
         stop();
         start();
         assertEquals(List.of(), device().unchecked());
+    }
+
+    @Test
+    void a_converted_pair_still_compares_its_unsettled_blocks() throws IOException {
+        stop();
+        start(true);
+        device().adopt(0, device().size());
+        device().unsettle();
+
+        checksums.beforeStore(Optional.of(enrolment));
+        assertTrue(device().settle());
+
+        assertEquals(device().size(), device().integrity().uncheckedBytes());
     }
 
     @Test

@@ -47,8 +47,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /// Tests the checksums of a pair with fixed roles, whose secondary cannot connect to its primary. A block's value is
-/// its
-/// first byte.
+/// its first byte.
 class PairChecksumsTest {
     private static final int SIZE = 3 * REGION_BYTES;
     private static final String PRIMARY = "primary";
@@ -201,7 +200,70 @@ class PairChecksumsTest {
 
     @Slow
     @Test
-    void a_change_after_a_crash_stays_once_the_node_has_served_it_alone() throws Exception {
+    void a_crashed_primary_does_not_copy_damage_back() throws Exception {
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        stopPair();
+        Files.delete(StateFile.checksumMarks(state(SECONDARY)));
+        startPair(SyncMode.UNSPECIFIED);
+        write(PRIMARY, BLOCK_BYTES, 2);
+        Objects.requireNonNull(nodes.remove(PRIMARY)).crash();
+        rot(PRIMARY, BLOCK_BYTES, 0);
+        rot(SECONDARY, 0, 9);
+        eventually(() -> assertEquals(State.DEGRADED, node(SECONDARY).status().state()));
+
+        startPrimary(SyncMode.FULL);
+
+        assertEquals(1, read(PRIMARY, 0));
+        awaitChecksums();
+        assertStored(0, 1, 1);
+        assertStored(BLOCK_BYTES, 2, 2);
+    }
+
+    @Slow
+    @Test
+    void a_preferred_copy_is_protected_again_after_the_repair() throws Exception {
+        rot(SECONDARY, 0, 1);
+        startPair(SyncMode.NONE);
+        eventually(() -> assertEquals(BLOCK_BYTES, integrity(SECONDARY).uncheckedBytes()));
+        Side.Verified _ = node(PRIMARY).repair(0, PRIMARY);
+        stopPair();
+        Files.delete(StateFile.checksumMarks(state(PRIMARY)));
+        rot(PRIMARY, 0, 9);
+
+        startPair(SyncMode.UNSPECIFIED);
+
+        assertEquals(0, read(PRIMARY, 0));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(strings = {PRIMARY, SECONDARY})
+    void force_accepts_a_backup_that_was_restored_with_its_time_after_a_crash(String host) throws Exception {
+        startPair(SyncMode.NONE);
+        // Unlike a real crash, this one records the time of the image, so that is set first.
+        Files.setLastModifiedTime(disk(host), FileTime.from(Instant.EPOCH));
+        crashAll();
+        Files.setLastModifiedTime(
+                StateFile.checksumMarks(state(host)), FileTime.from(Instant.now().minusSeconds(60)));
+        rot(host, 0, 2);
+
+        startSecondary();
+        if (host.equals(PRIMARY)) {
+            startPrimary(options(PRIMARY).sync(SyncMode.FULL).force(true));
+            eventually(() -> assertEquals(State.RUNNING, node(PRIMARY).status().state()));
+            assertStored(0, 2, 2);
+        } else {
+            node(SECONDARY).failover(FailoverTo.LATEST, true);
+        }
+
+        assertEquals(2, read(host, 0));
+    }
+
+    @Slow
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void a_change_after_a_crash_stays_once_the_node_has_served_it_alone(boolean startsTwice) throws Exception {
         startPair(SyncMode.NONE);
         eventually(() -> assertEquals(3, firstMark(StateFile.bitmap(state(PRIMARY)))));
         node(PRIMARY).goAlone();
@@ -210,6 +272,13 @@ class PairChecksumsTest {
         // Unlike a real crash, this one has recorded the time of the image, so the marks are made older instead.
         Files.setLastModifiedTime(StateFile.checksumMarks(state(PRIMARY)), FileTime.from(Instant.EPOCH));
 
+        if (startsTwice) {
+            assertThrows(IOException.class, () -> ReplicaNode.start(options(PRIMARY)
+                    .role(Role.PRIMARY)
+                    .peer(socket("absent"), socket("absent.monitor"))
+                    .export(socket("absent/guest"))
+                    .build()));
+        }
         NodeOptions.Builder alone = options(PRIMARY).role(Role.PRIMARY).force(true);
         alone.peer(socket("absent"), socket("absent.monitor"));
         nodes.put(PRIMARY, ReplicaNode.start(alone.build()));
@@ -305,11 +374,13 @@ class PairChecksumsTest {
     }
 
     private void startPrimary(SyncMode sync) throws Exception {
+        startPrimary(options(PRIMARY).sync(sync));
+    }
+
+    private void startPrimary(NodeOptions.Builder options) throws Exception {
         nodes.put(
                 PRIMARY,
-                ReplicaNode.start(options(PRIMARY)
-                        .role(Role.PRIMARY)
-                        .sync(sync)
+                ReplicaNode.start(options.role(Role.PRIMARY)
                         .peer(socket("target"), socket(SECONDARY + ".monitor"))
                         .build()));
     }
