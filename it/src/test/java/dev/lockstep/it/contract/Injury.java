@@ -26,7 +26,8 @@ final class Injury implements AutoCloseable {
         }
     }
 
-    private record Page(Path file, long offset, byte[] content) {}
+    @SuppressWarnings("ArrayRecordComponent") // never compared
+private record Page(Path file, long offset, byte[] content) {}
 
     private static final byte[] ZEROES = new byte[BLOCK];
 

@@ -64,9 +64,10 @@ enum Limit {
 
     private boolean covers(Cell cell) {
         boolean two = cell.kind().copies == 2;
-        // Of two members that stop, the last one may already have continued alone.
-        boolean alone = (two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER))
-                || (cell.has(Kind.MEMBERS_2) && cell.has(Operation.RESTART));
+        // Of two nodes that stop together, one may see the other's end first, and then starts alone.
+        boolean alone = cell.has(Operation.RESTART)
+                ? cell.has(Kind.MEMBERS_2) || (cell.kind().isPair() && cell.has(Role.PRIMARY))
+                : two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER);
         boolean outdated = cell.has(Damage.OLDER, Damage.DROPPED_WRITE);
         boolean interrupted = cell.stopsHost() || (cell.kind().isPair() && cell.has(Operation.REVERT));
         boolean data = cell.has(Part.DATA);
@@ -88,7 +89,7 @@ enum Limit {
                         && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL);
             case PEER_AWAY ->
                 alone && cell.has(Part.DATA, Part.CHECKSUMS) && !cell.has(Damage.NO_SPACE, Damage.DELETED);
-            case ONLY_COPY -> PEER_AWAY.covers(cell) && cell.has(Damage.OLDER, Part.CHECKSUMS);
+            case ONLY_COPY -> PEER_AWAY.covers(cell) && (cell.has(Part.CHECKSUMS) || (cell.has(Damage.OLDER) && !cell.has(Operation.RESTART)));
             case NO_SPACE -> cell.has(Damage.NO_SPACE) && interrupted;
             case NO_ARBITER ->
                 cell.kind().isPair()
