@@ -11,8 +11,8 @@ import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.intent.WriteIntentBitmap;
 import dev.lockstep.block.intent.WriteIntentFile;
-import dev.lockstep.colo.primary.IoGuard;
 import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.primary.IoGuard;
 import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -74,7 +74,8 @@ final class ChecksumMarks extends ResizableFilter {
     boolean predatesRestore(StateFile state) {
         long touched = path.toFile().lastModified();
         return state.record().filter(DurableRecord::open).isPresent()
-                && state.foundMarks().hasBackdatedFile(touched - TOUCHED_WITHIN_MILLIS, touched + TOUCHED_WITHIN_MILLIS);
+                && state.foundMarks()
+                        .hasBackdatedFile(touched - TOUCHED_WITHIN_MILLIS, touched + TOUCHED_WITHIN_MILLIS);
     }
 
     /// Applies the marks that a crash has left, and begins without any for the disk's present size. No write is in

@@ -102,7 +102,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         upkeep = new ChecksumUpkeep(options, this, monitor);
         checksums = resources.add(new NodeChecksums(
                 options, nodes, stateFile, () -> path().outOfSync().markedRanges(), upkeep::connect));
-        journal = resources.add(new NodeJournal(options, stateFile, hosting != null, options.imageLayer.over(checksums.disk())));
+        journal = resources.add(
+                new NodeJournal(options, stateFile, hosting != null, options.imageLayer.over(checksums.disk())));
         rebuildLimit = hosting == null ? null : hosting.rebuilds();
         backfillRate = hosting == null ? new BackfillRate() : hosting.backfill();
         monitor.register(journal.commands(rebuildLimit));

@@ -91,7 +91,8 @@ final class PieceCopies {
     /// Whether a copy's node has recorded one of the blocks from `from` to before `to` as undecided.
     boolean isUndecided(int copy, int from, int to) throws BlockException {
         BlockDevice scrub = scrub(copy);
-        return scrub != null && !ScrubDevice.undecided(scrub, offset(from), length(from, to)).isEmpty();
+        return scrub != null
+                && !ScrubDevice.undecided(scrub, offset(from), length(from, to)).isEmpty();
     }
 
     private @Nullable BlockDevice scrub(int copy) {

@@ -183,7 +183,10 @@ final class ResyncIo {
 
     private void copyBackEachBlock(long offset, ByteBuffer ours, ByteBuffer theirs) throws BlockException {
         for (int block = 0; block * BLOCK_BYTES < ours.limit(); block++) {
-            copyBack(offset + (long) block * BLOCK_BYTES, RangeCopies.block(ours, block), RangeCopies.block(theirs, block));
+            copyBack(
+                    offset + (long) block * BLOCK_BYTES,
+                    RangeCopies.block(ours, block),
+                    RangeCopies.block(theirs, block));
         }
     }
 

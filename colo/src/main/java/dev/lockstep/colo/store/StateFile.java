@@ -47,7 +47,7 @@ import org.slf4j.LoggerFactory;
 public final class StateFile implements AutoCloseable {
     private static final int SLOTS = 2;
 
-private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private final Path path;
     private final LockFile lockFile;
@@ -67,7 +67,7 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
 
     private LongSupplier snapshotList;
 
-/// Whether both slots are known to hold a membership record with snapshots.
+    /// Whether both slots are known to hold a membership record with snapshots.
     private boolean storedSnapshots;
 
     private @Nullable IOException broken;
@@ -86,8 +86,8 @@ private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
         this.stamp = newest.map(Slot::stamp).orElse(0L);
         this.foundChecksums = newest.flatMap(Slot::checksums);
         long foundList = newest.map(Slot::snapshotList).orElse(0L);
-this.snapshotList = () -> foundList;
-UUID drawn = UUID.randomUUID();
+        this.snapshotList = () -> foundList;
+        UUID drawn = UUID.randomUUID();
         this.nodeId = newest.flatMap(Slot::node)
                 .orElse(new Nonce(drawn.getMostSignificantBits(), drawn.getLeastSignificantBits()));
     }
@@ -119,7 +119,11 @@ UUID drawn = UUID.randomUUID();
                             WriteIntentFile.recordedDiskBytes(bitmap(path)),
                             newest.get().enrolment().isPresent());
             StateFile file = new StateFile(
-                    path, lockFile, marks, identity, identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
+                    path,
+                    lockFile,
+                    marks,
+                    identity,
+                    identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
             if (newest.isEmpty()) {
                 file.prepare();
             }
@@ -337,7 +341,8 @@ UUID drawn = UUID.randomUUID();
                                         nextEnrolment,
                                         nextStamp,
                                         Optional.of(nodeId),
-                                        checksums.get(), snapshotList.getAsLong())
+                                        checksums.get(),
+                                        snapshotList.getAsLong())
                                 .padded());
                 sequence++;
             } while (sequence < last);
@@ -455,13 +460,13 @@ UUID drawn = UUID.randomUUID();
         try (FileChannel channel = FileChannel.open(file, StandardOpenOption.READ)) {
             ByteBuffer buffer = ByteBuffer.allocate(Slot.BYTES_MAX + 1);
             try {
-while (buffer.hasRemaining() && channel.read(buffer) >= 0) {
-                // Reads until the end or the limit.
+                while (buffer.hasRemaining() && channel.read(buffer) >= 0) {
+                    // Reads until the end or the limit.
+                }
+            } catch (IOException e) {
+                LOG.warn("state file {} cannot be read: {}", file, FileErrors.reason(e));
+                return new byte[0];
             }
-} catch (IOException e) {
-LOG.warn("state file {} cannot be read: {}", file, FileErrors.reason(e));
-return new byte[0];
-}
             buffer.flip();
             byte[] bytes = new byte[buffer.remaining()];
             buffer.get(bytes);

@@ -245,7 +245,8 @@ class PairChecksumsTest {
         Files.setLastModifiedTime(disk(host), FileTime.from(Instant.EPOCH));
         crashAll();
         Files.setLastModifiedTime(
-                StateFile.checksumMarks(state(host)), FileTime.from(Instant.now().minusSeconds(60)));
+                StateFile.checksumMarks(state(host)),
+                FileTime.from(Instant.now().minusSeconds(60)));
         rot(host, 0, 2);
 
         startSecondary();
@@ -273,11 +274,13 @@ class PairChecksumsTest {
         Files.setLastModifiedTime(StateFile.checksumMarks(state(PRIMARY)), FileTime.from(Instant.EPOCH));
 
         if (startsTwice) {
-            assertThrows(IOException.class, () -> ReplicaNode.start(options(PRIMARY)
-                    .role(Role.PRIMARY)
-                    .peer(socket("absent"), socket("absent.monitor"))
-                    .export(socket("absent/guest"))
-                    .build()));
+            assertThrows(
+                    IOException.class,
+                    () -> ReplicaNode.start(options(PRIMARY)
+                            .role(Role.PRIMARY)
+                            .peer(socket("absent"), socket("absent.monitor"))
+                            .export(socket("absent/guest"))
+                            .build()));
         }
         NodeOptions.Builder alone = options(PRIMARY).role(Role.PRIMARY).force(true);
         alone.peer(socket("absent"), socket("absent.monitor"));
