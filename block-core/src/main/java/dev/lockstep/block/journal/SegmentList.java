@@ -45,6 +45,7 @@ final class SegmentList {
     /// Exceeds the number of stores, so that it overtakes a list whose number is unknown.
     private static final long LOSS_STEP = 1L << 32;
 
+    private static final int PAGE_BYTES = 4096;
     private static final int ROW_BYTES = 18;
     private static final int NEEDS_MERGE = 1;
     private static final int DAMAGED = 2;
@@ -53,8 +54,8 @@ final class SegmentList {
     private final SegmentDirectory directory;
     private long sequence;
 
-/// The number of the last list that both files have held.
-private volatile long durable;
+    /// The number of the last list that both files have held.
+    private volatile long durable;
 
     /// The file that is overwritten first, because the other one is known to be valid.
     private int first;
@@ -83,7 +84,7 @@ private volatile long durable;
         first = one == null || (other != null && other.number() > one.number()) ? 0 : 1;
         JournalEntry newest = first == 0 ? other : one;
         durable = known;
-sequence = Math.max(known, directory.storedSequence());
+        sequence = Math.max(known, directory.storedSequence());
         if (newest == null) {
             if (sequence > 0 || hasSegments) {
                 sequence += LOSS_STEP;
@@ -123,11 +124,11 @@ sequence = Math.max(known, directory.storedSequence());
     }
 
     /// Any thread may call this.
-long durableNumber() {
-return durable;
-}
+    long durableNumber() {
+        return durable;
+    }
 
-boolean isRedundant() {
+    boolean isRedundant() {
         return isRedundant;
     }
 
@@ -183,7 +184,8 @@ boolean isRedundant() {
                     BlockException.Kind.NO_SPACE, "the snapshots have too many segments; delete the oldest snapshot");
         }
         JournalEntry entry = new JournalEntry(JournalEntry.Kind.LIST, ++sequence, 0, links.size(), rows.flip());
-        ByteBuffer bytes = littleEndian(entry.bytes());
+        // Only a write of a whole page replaces a bad sector.
+        ByteBuffer bytes = littleEndian(Math.ceilDiv(entry.bytes(), PAGE_BYTES) * PAGE_BYTES);
         entry.put(bytes);
         isRedundant = false;
         List<String> present = directory.namesIfPresent();
@@ -194,13 +196,13 @@ boolean isRedundant() {
             String name = FILES.get(first);
             try (BlockDevice device = present.contains(name) ? directory.open(name) : directory.create(name)) {
                 HostFile file = HostFile.ofData(new Gate(device));
-                file.write(0, bytes.duplicate().flip());
+                file.write(0, bytes.slice(0, Math.clamp(device.size(), entry.bytes(), bytes.capacity())));
                 file.sync();
             }
             first = 1 - first;
         }
         isRedundant = true;
-durable = sequence;
+        durable = sequence;
         damaged = found;
         try {
             directory.storeSequence(sequence, false);
