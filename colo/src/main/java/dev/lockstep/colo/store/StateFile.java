@@ -119,7 +119,11 @@ public final class StateFile implements AutoCloseable {
                             WriteIntentFile.recordedDiskBytes(bitmap(path)),
                             newest.get().enrolment().isPresent());
             StateFile file = new StateFile(
-                    path, lockFile, marks, identity, identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
+                    path,
+                    lockFile,
+                    marks,
+                    identity,
+                    identity == DiskIdentity.CHANGED ? newest.map(Slot::opened) : newest);
             if (newest.isEmpty()) {
                 file.prepare();
             }
