@@ -27,7 +27,7 @@ final class FaultyDrive implements AutoCloseable {
     /// @param files a file, or a glob unless the fault is a bad sector
     /// @param page the offset of a bad sector in bytes
     @SuppressWarnings("EnumOrdinal") // the library has the same order
-FaultyDrive(Kind kind, Path files, long page) {
+    FaultyDrive(Kind kind, Path files, long page) {
         try (Arena arena = Arena.ofConfined()) {
             number = Libc.call("drive_add_fault", Libc.text(arena, files.toString()), kind.ordinal(), page);
         }

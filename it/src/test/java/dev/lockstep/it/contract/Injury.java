@@ -27,7 +27,7 @@ final class Injury implements AutoCloseable {
     }
 
     @SuppressWarnings("ArrayRecordComponent") // never compared
-private record Page(Path file, long offset, byte[] content) {}
+    private record Page(Path file, long offset, byte[] content) {}
 
     private static final byte[] ZEROES = new byte[BLOCK];
 
