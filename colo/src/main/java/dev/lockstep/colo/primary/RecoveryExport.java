@@ -14,7 +14,7 @@ import java.util.Set;
 /// A secondary's export for the resync of blocks that fail their check on the primary.
 ///
 /// A read succeeds only if every block matches its checksum. A write marks its blocks as lost, and each block of its
-/// data begins with the [BlockEvidence#proof]. Ranges begin at a block, and the primary keeps other writes away.
+/// data begins with the `BlockEvidence.proof`. Ranges begin at a block, and the primary keeps other writes away.
 ///
 /// @hidden
 public final class RecoveryExport implements BlockDevice {

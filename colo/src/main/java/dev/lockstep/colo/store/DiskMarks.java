@@ -288,10 +288,10 @@ public final class DiskMarks {
     /// Whether a file has a modification time before one instant, although it has changed after another.
     public boolean hasBackdatedFile(long modifiedBeforeMillis, long changedAfterMillis) {
         return disks.stream()
-                .anyMatch(disk -> disk.modified() instanceof FileTime modified
-                        && disk.changed() instanceof FileTime changed
-                        && modified.toMillis() < modifiedBeforeMillis
-                        && changed.toMillis() > changedAfterMillis);
+                .anyMatch(disk -> disk.modified() != null
+                        && disk.changed() != null
+                        && disk.modified().toMillis() < modifiedBeforeMillis
+                        && disk.changed().toMillis() > changedAfterMillis);
     }
 
     /// Returns when one of the regular files was last modified before the marks were read; 0 if there is none.

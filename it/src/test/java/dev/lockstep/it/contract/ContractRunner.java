@@ -30,6 +30,8 @@ import java.util.stream.Stream;
 final class ContractRunner {
     private ContractRunner() {}
 
+    /// Runs cells of the contract.
+    ///
     /// @param arguments an empty directory in memory
     public static void main(String[] arguments) throws Exception {
         List<Cell> cells = select();
