@@ -53,15 +53,19 @@ record SampleCheck(ChildIo io, List<Voter> unproven, Evidence evidence) {
         List<Voter> proven = others.stream()
                 .filter(it -> evidence == Evidence.COMPLETE && !unproven.contains(it))
                 .toList();
-        return evidence != Evidence.NONE
-                && io.ledger.samples().stream()
-                        .distinct()
-                        .filter(offset -> io.ledger
-                                .plainVoters(offset, offset + SAMPLE_BYTES)
-                                .contains(voter))
-                        .anyMatch(offset -> proven.isEmpty()
-                                ? differs(voter, others, 2, offset)
-                                : differs(voter, proven, 1, offset));
+        List<Long> samples = io.ledger.samples().stream()
+                .distinct()
+                .sorted()
+                .filter(offset -> evidence != Evidence.NONE
+                        && io.ledger.plainVoters(offset, offset + SAMPLE_BYTES).contains(voter))
+                .toList();
+        List<Long> suspect = samples.stream()
+                .filter(offset -> differs(voter, proven, 1, offset))
+                .toList();
+        // One difference that another child shares is more likely rot in the proven child.
+        return (!suspect.isEmpty() && suspect.getLast() - suspect.getFirst() >= SAMPLE_BYTES)
+                || samples.stream()
+                        .anyMatch(offset -> differs(voter, others, suspect.contains(offset) ? 1 : 2, offset));
     }
 
     /// Whether a child differs in a block on which the others agree, and at least `needed` of them are current.

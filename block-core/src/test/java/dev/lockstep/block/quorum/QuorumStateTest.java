@@ -341,6 +341,19 @@ class QuorumStateTest {
     }
 
     @Test
+    void rot_in_a_sample_does_not_take_the_vote_from_the_other_children() throws IOException {
+        List<SimulatedDrive> drives = drives();
+        try (QuorumDevice quorum =
+                SimulatedDrive.quorum(QuorumSettings.withoutState(QuorumOptions.voting(2)), drives)) {
+            write(quorum, 0, 1);
+            drives.getFirst().image.cached.write(0, ByteBuffer.wrap(new byte[] {9}), WriteFlag.NONE);
+            drives.stream().skip(1).forEach(it -> it.reconnections.incrementAndGet());
+
+            assertEquals(1, read(quorum, 0));
+        }
+    }
+
+    @Test
     void a_child_that_reconnects_to_an_empty_image_serves_no_read() throws IOException {
         List<SimulatedDrive> drives = drives();
         try (QuorumDevice quorum = SimulatedDrive.quorum(QuorumSettings.withoutState(QuorumOptions.fifo(1)), drives)) {
