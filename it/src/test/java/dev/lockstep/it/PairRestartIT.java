@@ -2,6 +2,8 @@ package dev.lockstep.it;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
@@ -39,6 +41,9 @@ class PairRestartIT {
     /// The offset of a marker that exists only on the secondary, so that a full resync can be detected.
     private static final int CANARY = 40 << 20;
 
+    /// The log of a full resync. A marker cannot show that after a crash of the secondary, which repairs it.
+    private static final String FULL_RESYNC = "syncing (full";
+
     @TempDir
     Path directory;
 
@@ -55,10 +60,7 @@ class PairRestartIT {
     @Test
     void the_pair_recovers_with_a_partial_resync_whichever_node_is_killed() throws Exception {
         startPair();
-        try (RandomAccessFile disk = disk("b")) {
-            disk.seek(CANARY);
-            disk.write(1);
-        }
+        assertTrue(node("a").toString().contains(FULL_RESYNC), () -> "" + nodes);
         for (int round = 0; round < ROUNDS; round++) {
             try (Writers _ = new Writers(node("a").uri(), random, history, WRITTEN)) {
                 int writes = history.size() + random.nextInt(Rounds.isSoak() ? 2000 : 400);
@@ -157,9 +159,8 @@ class PairRestartIT {
             byte[] written = new byte[WRITTEN];
             try (RandomAccessFile disk = disk(node)) {
                 disk.readFully(written);
-                disk.seek(CANARY);
-                assertEquals(node.equals("b") ? 1 : 0, disk.read(), "everything was copied");
             }
+            assertFalse(node(node).toString().contains(FULL_RESYNC), () -> "everything was copied: " + nodes);
             List<String> findings =
                     History.verify(ByteBuffer.wrap(written), history, new History(), History.Cut.AT_THE_END);
             assertEquals(List.of(), findings.stream().limit(10).toList(), node);
