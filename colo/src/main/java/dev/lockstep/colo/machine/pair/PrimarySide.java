@@ -42,10 +42,12 @@ final class PrimarySide {
             case Event.Confirmed(Nonce session, long sentNanos)
             when isCurrent(t, session) -> t.peer.confirmedNanos = sentNanos;
             case Event.Buffered(Nonce session, BufferUse use) when isCurrent(t, session) -> Checkpoint.buffered(t, use);
+            // A secondary closes the target's connection before it answers the request to leave. If it stops too, the
+            // end of the heartbeat can overtake that answer. The request fails by itself if there is none.
+            case Event.LinkLost _, Event.RemoteFailed _ when isLeaving(t) -> {}
             case Event.LinkLost(Optional<Nonce> session, String reason)
             when session.isEmpty() || session.equals(t.peer.session) -> lost(t, reason);
-            // A secondary closes the target's connection before it answers the request to leave.
-            case Event.RemoteFailed(var _, String reason) when !isLeaving(t) -> lost(t, reason);
+            case Event.RemoteFailed(var _, String reason) -> lost(t, reason);
             case Event.GrantRead(Claim.Grant grant) -> UnusedGrant.settle(t, grant);
             case Event.Copied _ -> Checkpoint.endResync(t);
             case Event.PeerRequest request -> answer(t, new Requester.Peer(request.call()), request);
