@@ -360,11 +360,17 @@ final class SnapshotJournal {
 
     /// Stores before-images durably in the last segment, and marks them as saved. Call it in [#exclusively].
     void append(List<JournalEntry> entries) throws IOException {
+        append(entries, false);
+    }
+
+    /// @param isRetry whether the last segment has just failed a write
+    private void append(List<JournalEntry> entries, boolean isRetry) throws IOException {
         Chain now = chain();
         if (now.links().isEmpty()) {
             return;
         }
         if (!(now.links().getLast().segment() instanceof OpenSegment tail)
+                || isRetry
                 || !tail.isWritable()
                 || isFull(tail.bytes(), tail.runs())) {
             boolean _ = seal(true);
@@ -377,10 +383,18 @@ final class SnapshotJournal {
         } catch (BlockException e) {
             // The loss of the file costs this copy of the snapshots, and not the client's write.
             inspect();
-            if (!last.isDamaged()) {
+            // So does a bad sector, which fails a write to a part of its page.
+            boolean mayBeBadSector = e.kind() == Kind.IO && last.isWritable() && !isRetry;
+            if (!last.isDamaged() && !mayBeBadSector) {
                 throw e;
             }
-            append(entries);
+            append(entries, true);
+            if (mayBeBadSector && chain().files().contains(last)) {
+                // The drive works, but this file could not be sealed.
+                BlockException damage = last.markDamaged("the drive cannot write at its end");
+                LOG.warn("{}: in its snapshots, {}", description, damage.getMessage());
+                inspect();
+            }
             return;
         }
         for (JournalEntry entry : entries) {

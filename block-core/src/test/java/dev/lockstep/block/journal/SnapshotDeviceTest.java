@@ -18,6 +18,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.block.filter.FilterDevice;
+import dev.lockstep.block.filter.ResizableFilter;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
@@ -28,6 +29,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -134,6 +137,37 @@ class SnapshotDeviceTest {
         assertEquals(List.of(), segments());
         history.restart();
         assertEquals(List.of(), history.device.list());
+    }
+
+    @Test
+    void a_bad_sector_at_the_end_of_the_journal_costs_the_snapshot_and_not_the_write() throws Exception {
+        List<BlockDevice> written = new CopyOnWriteArrayList<>();
+        List<BlockDevice> bad = new CopyOnWriteArrayList<>();
+        RecordedDirectory files = new RecordedDirectory(List.of(new byte[0]), file -> new ResizableFilter(file) {
+            @Override
+            public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+                if (bad.contains(file)) {
+                    throw new BlockException(Kind.IO, "bad sector");
+                }
+                written.add(file);
+                child.write(offset, source, flags);
+            }
+
+            @Override
+            public boolean writeNow(long offset, ByteBuffer source) {
+                return false;
+            }
+        });
+        history.device.close();
+        history = new SnapshotHistory(files, image, SpaceGuard.NONE, history.random);
+        history.write(0, 2 * CLUSTER);
+        history.take("a");
+        history.write(0, CLUSTER);
+        bad.add(written.getLast());
+
+        history.write(CLUSTER, CLUSTER);
+
+        assertTrue(history.device.list().getFirst().damaged());
     }
 
     @Test
