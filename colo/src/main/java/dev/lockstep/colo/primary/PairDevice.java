@@ -34,6 +34,9 @@ import java.util.Set;
 /// failover could take back. It holds the second, [OutOfSyncTracker#ranges], only until the disks have finished it. The
 /// steps of a resync share that lock, so they do not wait for a held request.
 ///
+/// **Checkpoints.** A peer that keeps a checkpoint completes a write before the local disk begins it. If the block is
+/// bad there, the peer can therefore still fetch its before-image.
+///
 /// **Discard** is a zero request that may unmap, because devices differ in what a discard leaves.
 ///
 /// **Attaching.** A request reads the list of peers under both locks. A copy made under the second lock after
@@ -65,6 +68,9 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Whether the local disk has failed. Its tests drain its gate, at which an event loop must not wait.
     volatile boolean diskFailed;
+
+    /// Whether the peer keeps a checkpoint, and can repair its blocks from this disk.
+    volatile boolean writesPeerFirst;
 
     /// Creates a device without a peer, which acknowledges requests from the local disk alone.
     PairDevice(LocalDisk disk, PairListener listener) {
@@ -150,6 +156,12 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        if (writesPeerFirst && flags.contains(WriteFlag.FUA)) {
+            // The disks still sync at the same time.
+            write(offset, source, WriteFlag.without(flags, WriteFlag.FUA));
+            flush();
+            return;
+        }
         noteGuestRequest();
         ackPolicy.awaitNoHold();
         int length = source.remaining();
@@ -159,11 +171,14 @@ public final class PairDevice implements BlockDevice, Abortable {
             awaitingPeers(() -> localCopy.checkEdges(offset, length));
             try (var _ = inFlight.exclusive(offset, length)) {
                 outOfSync.begin(offset, length);
-                track(
-                        request.startTogether(peers(), () -> startLocalWrite(offset, source, flags)),
-                        offset,
-                        length,
-                        flags);
+                if (writesPeerFirst) {
+                    request.runPeersFirst(
+                            peers(),
+                            () -> startLocalWrite(offset, source, flags).await());
+                } else {
+                    request.startTogether(peers(), () -> startLocalWrite(offset, source, flags));
+                }
+                track(request, offset, length, flags);
             }
             acknowledge(request);
         }
@@ -223,7 +238,11 @@ public final class PairDevice implements BlockDevice, Abortable {
             awaitingPeers(() -> localCopy.checkEdges(offset, length));
             try (var _ = inFlight.exclusive(offset, length)) {
                 outOfSync.begin(offset, length);
-                if (flags.contains(WriteFlag.FAST)) {
+                if (writesPeerFirst) {
+                    // The local disk may no longer reject what the peer has done.
+                    request.runPeersFirst(
+                            peers(), () -> local.zero(offset, length, WriteFlag.without(flags, WriteFlag.FAST)));
+                } else if (flags.contains(WriteFlag.FAST)) {
                     request.runInTurn(peers(), onLocal);
                 } else {
                     request.runTogether(peers(), onLocal);

@@ -21,6 +21,7 @@ import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
+import dev.lockstep.colo.machine.State;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.BitSet;
@@ -192,6 +193,9 @@ public final class PrimaryExecutor implements AutoCloseable {
         mode = node.mode();
         pair.fullDisks.minimum = node.membership().map(Membership::minimum).orElse(0);
         pair.diskFailed = node.diskState() == DiskState.FAILED;
+        pair.writesPeerFirst = node.mode() != Mode.SYNC
+                && node.state() == State.RUNNING
+                && pair.localCopy.checksums().isPresent();
         verifier.setMembership(node.membership());
         for (AttachedPeer peer : pair.peers()) {
             sessions.rename(peer, node.sessions().getOrDefault(peer.session, peer.member));

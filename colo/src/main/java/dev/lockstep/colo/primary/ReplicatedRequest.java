@@ -105,6 +105,12 @@ final class ReplicatedRequest {
         return refused() ? this : runOn(peers);
     }
 
+    /// Does the request on the peers, and then on the local disk.
+    ReplicatedRequest runPeersFirst(List<AttachedPeer> peers, OnLocal onLocal) {
+        runOn(peers).tryLocal(onLocal);
+        return this;
+    }
+
     /// Runs the request on peers that have not had it yet, and returns when they have finished.
     ReplicatedRequest runOn(List<AttachedPeer> peers) {
         begin(peers);

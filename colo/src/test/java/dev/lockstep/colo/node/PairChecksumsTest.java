@@ -296,7 +296,7 @@ class PairChecksumsTest {
     @Slow
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
-    void a_rollback_loses_only_the_block_whose_before_image_was_damaged(boolean restarts) throws Exception {
+    void a_rollback_loses_only_the_block_that_was_damaged_on_both_nodes(boolean restarts) throws Exception {
         mode = Mode.COLO;
         startPair(SyncMode.NONE);
         for (int block = 0; block < 3; block++) {
@@ -306,7 +306,7 @@ class PairChecksumsTest {
         rot(SECONDARY, 2 * BLOCK_BYTES, 9);
         assertEquals(1, read(SECONDARY, 2 * BLOCK_BYTES));
         write(SECONDARY, REGION_BYTES, 3);
-        // The primary's write would otherwise race with the request for its old block.
+        rot(SECONDARY, BLOCK_BYTES, 9);
         rot(PRIMARY, 0, 9);
         rot(SECONDARY, 0, 9);
         write(PRIMARY, 0, 2);
