@@ -43,7 +43,7 @@ enum Limit {
     /// The primary keeps no before-images.
     CHECKPOINT("A pair's checkpoint is damaged", Clause.REVERTIBLE, Clause.NO_ERROR, Clause.GOOD_COPY),
 
-    /// An entry in the open segment leaves no trace elsewhere.
+    /// The member finds the loss by its checksums, and needs another member to correct it.
     JOURNAL_TAIL("A snapshot journal loses its newest entries in a crash", Clause.RIGHT_SNAPSHOT, Clause.DECIDED);
 
     final String title;
@@ -64,9 +64,9 @@ enum Limit {
 
     private boolean covers(Cell cell) {
         boolean two = cell.kind().copies == 2;
-        // Of two nodes that stop together, one may see the other's end first, and then starts alone.
+        // Of two members that stop together, one may see the other's end first, and then starts alone.
         boolean alone = cell.has(Operation.RESTART)
-                ? cell.has(Kind.MEMBERS_2) || (cell.kind().isPair() && cell.has(Role.PRIMARY))
+                ? cell.has(Kind.MEMBERS_2)
                 : two && cell.has(Role.PRIMARY) && cell.has(Operation.RESYNC, Operation.CRASH_OF_PEER);
         boolean outdated = cell.has(Damage.OLDER, Damage.DROPPED_WRITE);
         boolean interrupted = cell.stopsHost() || (cell.kind().isPair() && cell.has(Operation.REVERT));
@@ -78,7 +78,7 @@ enum Limit {
             case TWO_COPIES_CRASH ->
                 two
                         && data
-                        && cell.has(Role.PRIMARY, Kind.MEMBERS_2)
+                        && (outdated || cell.has(Role.PRIMARY, Kind.MEMBERS_2))
                         && cell.has(Operation.CRASH_OF_ALL)
                         && (outdated || cell.has(Damage.ROT));
             case LOST_MARK ->
@@ -102,7 +102,7 @@ enum Limit {
             case CHECKPOINT ->
                 cell.kind().hasCheckpoints()
                         && cell.has(Role.SECONDARY)
-                        && cell.has(Part.DATA, Part.CHECKSUMS, Part.JOURNAL, Damage.NO_SPACE)
+                        && cell.has(Part.JOURNAL, Damage.NO_SPACE)
                         && (cell.has(Operation.REVERT)
                                 || (cell.has(Kind.PAIR_COLO) && cell.has(Operation.READ) && cell.has(Part.JOURNAL)));
             case JOURNAL_TAIL ->

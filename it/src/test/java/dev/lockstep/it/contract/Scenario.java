@@ -103,7 +103,7 @@ final class Scenario implements Redundancy.Judge, Closeable {
         }
     }
 
-    private void prepare() throws Exception {
+    private void restoreRoles() {
         if (disk instanceof Nodes nodes) {
             retry("the first roles", () -> {
                 nodes.switchover(0);
@@ -111,7 +111,19 @@ final class Scenario implements Redundancy.Judge, Closeable {
                 return true;
             });
         }
+    }
+
+    private void prepare() throws Exception {
+        restoreRoles();
         write(0, SIZE, WriteFlag.DURABLE);
+        // With durable checksums, an older version of a block matches them after the crash.
+        if (cell.has(Part.DATA) && cell.has(Operation.CRASH, Operation.CRASH_OF_ALL) && random.nextBoolean()) {
+            disk.stop(disk.copies());
+            disk.start();
+            disk.recover();
+            restoreRoles();
+        }
+
         // Snapshots are the most expensive part of a cell.
         if (cell.kind().hasMembers()
                 && (snapshots.isEmpty()
