@@ -8,9 +8,14 @@ import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.checksum.BlockCopy.Check;
 import dev.lockstep.block.checksum.BlockCopy.Proof;
 import dev.lockstep.block.checksum.BlockLedger.Entry;
+import dev.lockstep.block.checksum.RangeSet.Run;
 import java.nio.ByteBuffer;
 import java.util.List;
 import java.util.OptionalInt;
+import java.util.OptionalLong;
+import java.util.function.BiPredicate;
+import java.util.function.LongConsumer;
+import java.util.stream.LongStream;
 
 /// What one replica's checksums contribute to a [BlockVerdict]. Thread-safe.
 ///
@@ -78,21 +83,56 @@ public final class BlockEvidence {
         }
     }
 
-    private void requireMatch(long offset, ByteBuffer data) throws BlockException {
+    /// Passes on the offset of each block with a mismatch that only a crash excuses. Writes may run concurrently.
+    ///
+    /// @param isWanted receives an offset and a length, and returns whether any block of that range is of interest
+    public void forEachMismatch(BiPredicate<Long, Long> isWanted, LongConsumer found) throws BlockException {
+        ByteBuffer data = CopyBuffers.take();
+        try {
+            for (Run run = ledger.next(Entry.UNSETTLED, 0); run.first() < Math.ceilDiv(image.size(), BLOCK_BYTES); ) {
+                long at = run.first() * BLOCK_BYTES;
+                long length = Math.min(data.capacity(), Math.min(image.size(), run.end() * BLOCK_BYTES) - at);
+                if (isWanted.test(at, length) && !isCheckedHole(at, length)) {
+                    mismatches(at, data.limit((int) length))
+                            .filter(it -> isWanted.test(it, 1L))
+                            .forEach(found);
+                }
+                run = ledger.next(Entry.UNSETTLED, Math.ceilDiv(at + length, BLOCK_BYTES));
+            }
+        } finally {
+            CopyBuffers.giveBack(data);
+        }
+    }
+
+    private boolean isCheckedHole(long offset, long length) throws BlockException {
+        long end = Math.ceilDiv(offset + length, BLOCK_BYTES);
+        return checksums.nextNonZero(offset / BLOCK_BYTES, end) >= end && blocks.holeBytes(offset, length) == length;
+    }
+
+    private LongStream mismatches(long offset, ByteBuffer data) throws BlockException {
         try (var _ = blocks.ranges.shared(offset, data.limit())) {
             List<BlockState> states = blocks.inspect(image, offset, data).states();
+            LongStream.Builder found = LongStream.builder();
             for (int index = 0; index < states.size(); index++) {
                 long number = offset / BLOCK_BYTES + index;
                 if (states.get(index) == BlockState.UNVERIFIED && !ledger.has(Entry.UNCHECKED, number)) {
-                    throw BlockException.at(
-                            BlockException.Kind.IO,
-                            image,
-                            "read",
-                            number * BLOCK_BYTES,
-                            BLOCK_BYTES,
-                            "the block does not match its checksum after a crash; wait until this replica is in sync");
+                    found.add(number * BLOCK_BYTES);
                 }
             }
+            return found.build();
+        }
+    }
+
+    private void requireMatch(long offset, ByteBuffer data) throws BlockException {
+        OptionalLong first = mismatches(offset, data).findFirst();
+        if (first.isPresent()) {
+            throw BlockException.at(
+                    BlockException.Kind.IO,
+                    image,
+                    "read",
+                    first.getAsLong(),
+                    BLOCK_BYTES,
+                    "the block does not match its checksum after a crash; wait until this replica is in sync");
         }
     }
 

@@ -311,7 +311,8 @@ final class CheckedBlocks {
         }
     }
 
-    private long holeBytes(long offset, long length) throws BlockException {
+    /// Returns the length of the hole with which a range begins.
+    long holeBytes(long offset, long length) throws BlockException {
         Extent extent = ExtentLimit.first(image, offset, length);
         return extent.kind() == Extent.Kind.DATA ? 0 : extent.length();
     }

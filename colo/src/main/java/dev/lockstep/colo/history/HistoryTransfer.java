@@ -3,10 +3,12 @@ package dev.lockstep.colo.history;
 import static dev.lockstep.block.journal.SavedRun.CLUSTER_BYTES;
 
 import dev.lockstep.block.Extent;
+import dev.lockstep.block.checksum.RangeSet;
 import dev.lockstep.block.journal.LostClusters;
 import dev.lockstep.block.journal.SegmentSource;
 import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.block.journal.SnapshotImport;
+import dev.lockstep.block.journal.SnapshotScrub;
 import dev.lockstep.block.journal.SnapshotScrub.Piece;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.qmp.QmpException;
@@ -49,26 +51,55 @@ public final class HistoryTransfer {
         }
         try (HistoryClient source = HistoryClient.connect(holder);
                 HistoryClient target = HistoryClient.local(local)) {
-            lost.keySet()
-                    .retainAll(source.parts().stream()
-                            .filter(SegmentSource.Part::durable)
-                            .map(SegmentSource.Part::snapshot)
-                            .toList());
+            lost.keySet().retainAll(snapshots(source));
             Set<Long> repaired = new HashSet<>();
             for (var snapshot : lost.entrySet()) {
                 for (Piece piece : select(snapshot.getKey(), snapshot.getValue())) {
-                    try {
-                        // The older snapshots normally share the cluster.
-                        if (!repaired.contains(piece.offset())) {
-                            source.copy(piece, target);
-                            repaired.add(piece.offset());
-                        }
-                    } catch (QmpException _) {
-                        // That member has lost it too.
+                    // The older snapshots normally share the cluster.
+                    if (!repaired.contains(piece.offset()) && tryCopy(source, piece, target)) {
+                        repaired.add(piece.offset());
                     }
                 }
             }
             return !repaired.isEmpty();
+        }
+    }
+
+    /// Replaces ranges of a snapshot with a holder's copy, and returns whether the holder had any.
+    ///
+    /// @param ranges offsets in bytes, of whole clusters. The replaced ones are removed
+    public static boolean replace(SnapshotDevice local, Peer holder, String snapshot, RangeSet ranges)
+            throws IOException, InterruptedException {
+        long before = ranges.count();
+        try (HistoryClient source = HistoryClient.connect(holder);
+                HistoryClient target = HistoryClient.local(local)) {
+            for (RangeSet.Run run : snapshots(source).contains(snapshot) ? ranges.runs() : List.<RangeSet.Run>of()) {
+                for (long at = run.first(); at < run.end(); at += SnapshotScrub.PATCH_BYTES_MAX) {
+                    Piece piece = new Piece(snapshot, at, Math.min(SnapshotScrub.PATCH_BYTES_MAX, run.end() - at));
+                    if (tryCopy(source, piece, target)) {
+                        long _ = ranges.remove(at, at + piece.length());
+                    }
+                }
+            }
+        }
+        return ranges.count() < before;
+    }
+
+    private static List<String> snapshots(HistoryClient holder) throws IOException, InterruptedException {
+        return holder.parts().stream()
+                .filter(SegmentSource.Part::durable)
+                .map(SegmentSource.Part::snapshot)
+                .toList();
+    }
+
+    /// Returns false if the source cannot read the piece either.
+    private static boolean tryCopy(HistoryClient source, Piece piece, HistoryClient target)
+            throws IOException, InterruptedException {
+        try {
+            source.copy(piece, target);
+            return true;
+        } catch (QmpException _) {
+            return false;
         }
     }
 

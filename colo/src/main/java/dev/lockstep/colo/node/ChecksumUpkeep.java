@@ -113,7 +113,7 @@ final class ChecksumUpkeep {
                 node.state());
         boolean isNew = !attempt.equals(lastAttempt);
         if ((device.needsWriteBack() && (isNew || round % ROUNDS_PER_WRITE_BACK == 0))
-                || (device.isUnsettled(0, device.size()) && node.isReconciled())) {
+                || (device.isUnsettled(0, device.size()) && maySettle(node))) {
             start(storing, this::settleAndWriteBack);
         }
         if ((isNew || round - lastAttemptRound >= retryRounds) && repairing.availablePermits() > 0) {
@@ -148,10 +148,14 @@ final class ChecksumUpkeep {
         }
     }
 
+    private boolean maySettle(ReplicaState node) {
+        return node.isReconciled() && !executor.journal().upkeep.suspects.isSearching();
+    }
+
     private void settleAndWriteBack() {
         AtomicBoolean hasMore = new AtomicBoolean(true);
         boolean hasSettled = false;
-        while (hasMore.getAndSet(false) && executor.actor().node().isReconciled()) {
+        while (hasMore.getAndSet(false) && maySettle(executor.actor().node())) {
             hasSettled |= executor.checksums().maintain(device -> hasMore.set(device.settle())) && hasMore.get();
         }
         boolean _ = executor.checksums().maintain(hasSettled ? ChecksumDevice::sync : ChecksumDevice::writeBack);

@@ -19,9 +19,8 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Periodically inspects a journal's files, deletes its leftovers, and fetches its lost clusters from the other
-/// members.
-/// Thread-safe.
+/// Periodically inspects a journal's files, deletes its leftovers, and fetches its lost and suspect clusters from the
+/// other members. Thread-safe.
 final class JournalUpkeep {
     private static final long INTERVAL_NANOS = TimeUnit.SECONDS.toNanos(2);
 
@@ -29,6 +28,8 @@ final class JournalUpkeep {
     private static final int REPAIR_ROUNDS = 15;
 
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
+    final SuspectClusters suspects = new SuspectClusters();
 
     /// Held during a round, and guards `rounds` and `lastNanos`.
     private final Semaphore running = new Semaphore(1);
@@ -85,16 +86,18 @@ final class JournalUpkeep {
         }
         Map<String, List<Extent>> before = lost;
         lost = intact.isEmpty() ? Map.of() : LostClusters.find(device);
-        if (lost.isEmpty() || (lost.equals(before) && ++rounds % REPAIR_ROUNDS != 0)) {
-            return;
+        boolean isDue = ++rounds % REPAIR_ROUNDS == 0;
+        if ((!lost.isEmpty() && (isDue || !lost.equals(before)))
+                || ((isDue || rounds < REPAIR_ROUNDS) && suspects.remain())) {
+            repair(device, members.get());
         }
-        repair(device, members.get());
     }
 
-    /// Fetches the lost clusters that the other members have.
-    static void repair(SnapshotDevice device, List<Peer> members) throws InterruptedException {
+    /// Fetches the lost and the suspect clusters that the other members have.
+    void repair(SnapshotDevice device, List<Peer> members) throws InterruptedException {
         for (Peer member : members) {
             try {
+                suspects.replace(device, member);
                 while (HistoryTransfer.repair(device, member)) {
                     LOG.info("{}: lost blocks of its snapshots were copied from another member", device.description());
                 }

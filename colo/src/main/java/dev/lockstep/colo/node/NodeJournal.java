@@ -212,6 +212,14 @@ final class NodeJournal implements AutoCloseable {
                 });
     }
 
+    /// Lets the checksums keep damage out of the snapshots. Call it before the first write.
+    void checkWith(NodeChecksums checksums, SnapshotDevice.SharedCheck check) {
+        device().ifPresent(journal -> {
+            journal.setSharedCheck(check);
+            checksums.device().ifPresent(it -> upkeep.suspects.beginSearch(journal, it));
+        });
+    }
+
     void tick(Supplier<List<Peer>> members) {
         device().ifPresent(it -> upkeep.tick(it, members));
     }
@@ -270,7 +278,7 @@ final class NodeJournal implements AutoCloseable {
     void revert(Action.Revert action, SnapshotWriteBack.Target volume, Supplier<List<Peer>> members) {
         start(action.ticket(), () -> {
             // The revert writes zeroes in place of the clusters that are still lost.
-            JournalUpkeep.repair(require(), members.get());
+            upkeep.repair(require(), members.get());
             SnapshotWriteBack.run(this, action.id(), volume);
         });
     }
