@@ -272,6 +272,27 @@ class ReplicaNodeTest {
         assertEquals(1, Files.readAllBytes(disk("b"))[0]);
     }
 
+    @Slow
+    @Test
+    void the_advice_after_a_disk_was_added_leads_to_a_running_pair() throws Exception {
+        startPair(it -> it);
+        try (RemoteDevice client = open("a")) {
+            write(client, 1);
+        }
+        Objects.requireNonNull(nodes.remove("a")).close();
+        Objects.requireNonNull(nodes.remove("b")).close();
+        for (String host : List.of("a", "b")) {
+            Path added = Files.write(directory.resolve(host + ".added"), new byte[SIZE]);
+            var first = new Disks.Disk("vm1", disk(host).toString(), "raw");
+            start(host, new Disks(List.of(first, new Disks.Disk("vdb", added.toString(), "raw"))), it -> it);
+            String advice = String.valueOf(node(host).status().advice());
+            assertTrue(advice.contains("have changed, run `lockstep colo promote --to latest --force`"), advice);
+        }
+        node("a").failover(FailoverTo.LATEST, true);
+        awaitPair("a", "b");
+        assertEquals(1, Files.readAllBytes(disk("b"))[0]);
+    }
+
     @Test
     void nodes_in_different_modes_do_not_pair() throws Exception {
         start("a", it -> it);
@@ -358,8 +379,12 @@ class ReplicaNodeTest {
     }
 
     private void start(String host, UnaryOperator<NodeOptions.Builder> options) throws Exception {
+        start(host, Disks.lone(disk(host), "raw"), options);
+    }
+
+    private void start(String host, Disks disks, UnaryOperator<NodeOptions.Builder> options) throws Exception {
         String other = host.equals("a") ? "b" : "a";
-        NodeOptions.Builder builder = NodeOptions.builder("vm1", Disks.lone(disk(host), "raw"))
+        NodeOptions.Builder builder = NodeOptions.builder("vm1", disks)
                 .mode(Mode.SYNC)
                 .state(directory.resolve(host + ".state"))
                 .export(socket(host, "guest"))

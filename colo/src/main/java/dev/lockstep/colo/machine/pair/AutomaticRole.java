@@ -94,7 +94,10 @@ enum AutomaticRole implements RolePolicy {
                 "run `lockstep %s` on the node whose disk has the data; the other disk will be overwritten"
                         .formatted(node.settings.supervised() ? "vm promote" : "colo promote"),
                 "replication continues when the peer is the primary again",
-                "it gets a full resync once the peer is the primary; if the peer is a secondary, run `lockstep colo failover` there",
+                "it gets a full resync once the peer is the primary; if the peer is a secondary with an unchanged disk,"
+                        + " run `lockstep colo failover` there. If both disks have changed, run"
+                        + " `lockstep colo promote --to latest --force` on the node with the right data, which is the last"
+                        + " primary if you have added a disk; all disks of the other node are then overwritten",
                 ", so run `lockstep %s switchover` there to promote this node"
                         .formatted(node.settings.supervised() ? "vm" : "colo"));
     }

@@ -20,8 +20,8 @@ enum FixedRole implements RolePolicy {
 
     private static final String WAS_PRIMARY =
             "this disk was last used as the primary but was started as a secondary, so it is"
-                    + " waiting for a primary to connect. If the peer is also a secondary, stop this process and start it with"
-                    + " `lockstep colo primary`";
+                    + " waiting for a primary to connect. To swap the roles, start the peer with `lockstep colo primary`."
+                    + " If the peer is to stay a secondary, stop this process and start it with `lockstep colo primary`";
 
     private static final String START_PRIMARY = "start the primary with `lockstep colo primary`";
     private static final String RESYNC = "run `lockstep colo resync` on the primary, or start it with --sync full";
