@@ -42,8 +42,8 @@ import picocli.CommandLine.Spec;
             "Serve a disk image or a block device over NBD, with qemu-nbd's options and defaults.",
             "",
             "FILE is a path, a URI (nbd://HOST/EXPORT, nbd+unix:///EXPORT?socket=PATH, null-co://), "
-                    + "json:{...}, or a list of options with --image-opts. -L takes no FILE, and -d takes a device "
-                    + "instead.",
+                    + "a quorum of copies (quorum:2/3:A:B:C; see 'lockstep help quorum'), json:{...}, or a list of "
+                    + "options with --image-opts. -L takes no FILE, and -d takes a device instead.",
             "",
             "When it is listening, the server prints 'ready: URI' on standard output, with one URI for "
                     + "each address. It prints nothing with --fork, --stdio or socket activation. It exits when the"
