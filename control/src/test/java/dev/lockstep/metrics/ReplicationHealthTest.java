@@ -2,11 +2,13 @@ package dev.lockstep.metrics;
 
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
@@ -27,11 +29,13 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.time.InstantSource;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -134,6 +138,39 @@ class ReplicationHealthTest {
         addReplica(600);
         link.add(Fault.error(Kind.GONE));
         assertReported("failed", "the replica has failed");
+    }
+
+    @Test
+    @Slow
+    void the_guest_waits_for_the_primarys_own_disk_beyond_the_time_outs() throws Exception {
+        addQuorum("disk,io-timeout=1");
+        addReplica(1);
+        var hang = disk.add(Fault.hold());
+        var request = new FutureTask<>(() -> {
+            write("top");
+            return true;
+        });
+        try {
+            assertFalse(Thread.startVirtualThread(request).join(Duration.ofSeconds(3)));
+        } finally {
+            hang.remove();
+        }
+        assertTrue(request.get());
+        assertEquals(1, DiskModel.read(disk, 0, 1)[0]);
+    }
+
+    @Test
+    void a_rotten_block_reaches_the_guest_and_is_reported_when_the_replica_joins_again() throws Exception {
+        addQuorum("disk");
+        addReplica(600);
+        write("top");
+        disk.write(0, ByteBuffer.wrap(new byte[] {9}), WriteFlag.NONE);
+        Gate guest = connect("top");
+        assertEquals(9, DiskModel.read(guest, 0, 1)[0]);
+        daemon.graph().disconnect(guest);
+        run("x-blockdev-change", "parent=top,child=children.1");
+        run("x-blockdev-change", "parent=top,node=copy");
+        assertReported("running", "differs");
     }
 
     @Test
