@@ -3,7 +3,7 @@ package dev.lockstep.block.checksum;
 import java.nio.ByteBuffer;
 import java.util.Map;
 
-/// Finds other copies of damaged blocks. A copy is used only if it matches the stored checksum.
+/// Finds other copies of damaged blocks. A copy is used only if it matches the requested checksum.
 ///
 /// @hidden
 @FunctionalInterface
@@ -12,4 +12,9 @@ public interface BlockSource {
     ///
     /// @param checksums the checksum of each wanted block, by its offset in bytes
     Map<Long, ByteBuffer> fetch(Map<Long, Integer> checksums);
+
+    /// Whether the source's present data is right even where the stored checksum is not. It does not block.
+    default boolean isAuthoritative() {
+        return false;
+    }
 }

@@ -122,9 +122,14 @@ final class CheckedBlocks {
         }
     }
 
+    /// Returns the stored checksum of a block, which may be out of date.
+    int stored(long block) throws BlockException {
+        return checksums.read(block, 1)[0];
+    }
+
     /// Returns the checksum that identifies the right data of a block; empty if none does.
     OptionalInt expected(long block) throws BlockException {
-        int checksum = checksums.read(block, 1)[0];
+        int checksum = stored(block);
         boolean isValid = ledger.has(Entry.LOST, block)
                 ? ledger.has(Entry.DAMAGED, block) && checksum != 0
                 : ledger.judge(block, false) == BlockState.BAD;

@@ -119,12 +119,18 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
 
     private boolean read(long offset, ByteBuffer target, boolean mayBlock) throws BlockException {
         boolean isRead = isAligned(offset, target.remaining())
-                ? blocks.tryRead(offset, target, mayBlock) || (mayBlock && readInPieces(offset, target.slice(), true))
+                ? tryRead(offset, target, mayBlock) || (mayBlock && readInPieces(offset, target.slice(), true))
                 : readInPieces(offset, target.slice(), mayBlock);
         if (isRead) {
             target.position(target.limit());
         }
         return isRead;
+    }
+
+    /// Leaves an unsettled range to the repair if its source can tell damage from an outdated checksum.
+    private boolean tryRead(long offset, ByteBuffer data, boolean mayBlock) throws BlockException {
+        return !(mayBlock && repair.source.isAuthoritative() && isUnsettled(offset, data.remaining()))
+                && blocks.tryRead(offset, data, mayBlock);
     }
 
     /// Reads the blocks that a range touches into a buffer that no guest can change.
@@ -134,7 +140,7 @@ public final class ChecksumDevice extends FilterDevice implements Resizable {
         try {
             for (long at = roundDown(offset); at < end; at += piece.limit()) {
                 piece.limit((int) Math.min(piece.capacity(), end - at));
-                if (!blocks.tryRead(at, piece, mayBlock)) {
+                if (!tryRead(at, piece, mayBlock)) {
                     if (!mayBlock) {
                         return false;
                     }

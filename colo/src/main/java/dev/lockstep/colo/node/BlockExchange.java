@@ -17,6 +17,7 @@ import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.MemberStatus;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
@@ -73,6 +74,8 @@ final class BlockExchange implements BlockSource {
 
     /// Short enough that silent members do not make the waiting read count as a hung disk.
     private final Duration timeout;
+
+    private volatile boolean keepsCheckpoint;
 
     BlockExchange(NodeExecutor executor, ColoMonitor monitor, Duration ioTimeout) {
         this.monitor = monitor;
@@ -149,6 +152,18 @@ final class BlockExchange implements BlockSource {
             }
         }
         return found;
+    }
+
+    /// A secondary with a checkpoint reads its disk for its guest and its before-images, which cannot wait until the
+    /// primary compares or resends a block. The primary's disk changes only after the secondary has replied.
+    @Override
+    public boolean isAuthoritative() {
+        return keepsCheckpoint && !relay.isIgnored();
+    }
+
+    /// Receives each state of the node. It does not block.
+    void installed(ReplicaState node) {
+        keepsCheckpoint = node.role() == Role.SECONDARY && node.mode() != Mode.SYNC && node.state() == State.RUNNING;
     }
 
     private static List<String> holders(ReplicaState node) {

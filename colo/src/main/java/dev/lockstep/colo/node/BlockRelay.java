@@ -2,6 +2,7 @@ package dev.lockstep.colo.node;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -39,13 +40,21 @@ final class BlockRelay implements BlockExchange.Link {
     /// do, and a write that waited for each of its blocks would time out.
     private volatile long pausedUntilNanos = System.nanoTime();
 
+    private volatile boolean isIgnored;
+
     BlockRelay(Duration timeout) {
-        this.timeout = timeout;
+        // A command waits for the next heartbeat.
+        this.timeout = Duration.ofNanos(Math.max(timeout.toNanos(), 3 * Timing.TICK_NANOS));
     }
 
-    /// Whether a command waits for the primary.
+    /// Whether the primary has failed to collect a command, and has not asked for one since.
+    boolean isIgnored() {
+        return isIgnored;
+    }
+
+    /// Whether the primary should ask for commands. After it has ignored one, that shows whether it can.
     boolean hasCommands() {
-        return !commands.isEmpty();
+        return isIgnored || !commands.isEmpty();
     }
 
     @Override
@@ -63,6 +72,7 @@ final class BlockRelay implements BlockExchange.Link {
             if (commands.tryTransfer(request, timeout.toNanos(), TimeUnit.NANOSECONDS)) {
                 data = result.poll(timeout.toNanos(), TimeUnit.NANOSECONDS);
             } else {
+                isIgnored = true;
                 pausedUntilNanos = System.nanoTime() + timeout.toNanos();
             }
             if (data == null) {
@@ -77,6 +87,7 @@ final class BlockRelay implements BlockExchange.Link {
     /// Returns the secondary's command.
     Command<?> command() {
         return new Command<>(RELAY, "Returns a secondary's next request for blocks.", Result.class, it -> {
+            isIgnored = false;
             BlockingQueue<String> waiting = results.remove(it.call);
             if (waiting != null) {
                 waiting.add(it.data);

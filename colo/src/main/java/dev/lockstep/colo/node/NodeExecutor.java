@@ -278,6 +278,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     @Override
     public void installed(ReplicaState node) {
         checksums.installed(node);
+        blockExchange().installed(node);
         watch.setHasSuccessor(node.hasSuccessor());
         watch.setMayBeFull(node.membership().isPresent());
         if (!rebuilding) {

@@ -37,6 +37,12 @@ final class PairEvidence {
         }
         Check ours = own.check() == Check.UNCHECKED ? checkLocal(block) : own.check();
         Check theirs = other.check() == Check.UNCHECKED ? checkPeer(block) : other.check();
+        if (peerCopy != null
+                && peerCopy.isReadable(block)
+                && BlockDigest.of(peerCopy.block(block)).content() == own.content()) {
+            // The secondary has repaired the block since its digest.
+            return BlockVerdict.of(List.of(own, own), voters, preferred);
+        }
         // The disks may never have been equal: an empty one is checked at once, and `--sync none` compares nothing.
         if (ours == Check.UNCHECKED || (theirs == Check.UNCHECKED && (voters == Voters.UNCHECKED || preferred > 0))) {
             ours = Check.UNCHECKED;

@@ -60,6 +60,7 @@ class PairChecksumsTest {
     private Mode mode = Mode.SYNC;
     private Function<String, Disks> disks = host -> Disks.lone(disk(host), "raw");
     private Duration clearInterval = Duration.ofHours(1);
+    private Duration ioTimeout = Duration.ofSeconds(30);
 
     @BeforeEach
     void createDisks() throws IOException {
@@ -327,6 +328,78 @@ class PairChecksumsTest {
         assertEquals(BLOCK_BYTES, integrity(SECONDARY).lostBytes());
     }
 
+    /// A block device is unsettled after each start, like a file without its marks.
+    @Slow
+    @Test
+    void damage_in_an_unsettled_block_reaches_neither_the_secondarys_guest_nor_its_checkpoint() throws Exception {
+        mode = Mode.COLO;
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        write(PRIMARY, REGION_BYTES, 1);
+        stopPair();
+        for (String host : List.of(PRIMARY, SECONDARY)) {
+            Files.delete(StateFile.checksumMarks(state(host)));
+        }
+        rot(SECONDARY, 0, 9);
+        rot(SECONDARY, REGION_BYTES, 9);
+        rot(SECONDARY, 2 * REGION_BYTES, 9);
+        startPair(SyncMode.UNSPECIFIED);
+
+        write(PRIMARY, 0, 2);
+        assertEquals(1, read(SECONDARY, REGION_BYTES));
+        awaitChecksums();
+        assertStored(2 * REGION_BYTES, 0, 0);
+        rollBack();
+
+        assertEquals(1, read(SECONDARY, 0));
+    }
+
+    @Slow
+    @Test
+    void a_damaged_checksum_costs_neither_the_secondarys_guest_nor_its_checkpoint_a_block() throws Exception {
+        mode = Mode.COLO;
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        write(PRIMARY, REGION_BYTES, 1);
+        stopPair();
+        try (var file = new RandomAccessFile(StateFile.checksums(state(SECONDARY)).toFile(), "rw")) {
+            for (int offset : List.of(0, REGION_BYTES)) {
+                file.seek((2 << 20) + offset / BLOCK_BYTES * Integer.BYTES);
+                file.writeInt(9);
+            }
+        }
+        startPair(SyncMode.UNSPECIFIED);
+
+        write(PRIMARY, 0, 2);
+        assertEquals(1, read(SECONDARY, REGION_BYTES));
+        rollBack();
+
+        assertEquals(1, read(SECONDARY, 0));
+    }
+
+    @Slow
+    @Test
+    void a_discard_keeps_damaged_blocks_in_the_checkpoint_even_with_the_shortest_time_out() throws Exception {
+        mode = Mode.CHECKPOINT;
+        ioTimeout = Duration.ofSeconds(1);
+        startPair(SyncMode.NONE);
+        for (int block = 0; block < 8; block++) {
+            write(PRIMARY, block << 20, 1);
+        }
+        long _ = node(PRIMARY).checkpoint();
+        for (int block = 0; block < 8; block++) {
+            rot(SECONDARY, block << 20, 9);
+        }
+        try (RemoteDevice client = open(PRIMARY)) {
+            client.discard(0, SIZE);
+        }
+        assertEquals(State.RUNNING, node(PRIMARY).status().state());
+        rollBack();
+        for (int block = 0; block < 8; block++) {
+            assertEquals(1, read(SECONDARY, block << 20));
+        }
+    }
+
     @Slow
     @Test
     void a_rollback_does_not_undo_a_repair() throws Exception {
@@ -403,6 +476,7 @@ class PairChecksumsTest {
                 .export(socket(host + ".guest"))
                 .monitor(socket(host + ".monitor"))
                 .clearInterval(clearInterval)
+                .ioTimeout(ioTimeout)
                 .heartbeatTimeout(Duration.ofSeconds(30));
     }
 
