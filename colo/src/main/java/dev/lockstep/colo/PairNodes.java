@@ -282,10 +282,9 @@ public final class PairNodes implements AutoCloseable {
     /// write, which may extend the file. It reads all tables.
     public Optional<String> findCorruption() {
         for (Part part : parts) {
-            Gate edge = part.edge();
             try {
-                for (long at = 0; files.containsKey(part.disk()) && edge.placesOnWrite() && at < edge.size(); ) {
-                    at = edge.extents(at, edge.size() - at).getLast().end();
+                if (files.containsKey(part.disk())) {
+                    readTables(part.edge());
                 }
             } catch (BlockException e) {
                 // The request that meets any other error reports it.
@@ -295,6 +294,19 @@ public final class PairNodes implements AutoCloseable {
             }
         }
         return Optional.empty();
+    }
+
+    /// Reads all tables of the images that have any. No write repairs a table that the drive cannot read.
+    public void readTables() throws BlockException {
+        for (Part part : parts) {
+            readTables(part.edge());
+        }
+    }
+
+    private static void readTables(Gate edge) throws BlockException {
+        for (long at = 0; edge.placesOnWrite() && at < edge.size(); ) {
+            at = edge.extents(at, edge.size() - at).getLast().end();
+        }
     }
 
     /// Returns the damage if another program has truncated a raw image. It blocks.

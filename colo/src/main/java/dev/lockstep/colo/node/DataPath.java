@@ -258,9 +258,9 @@ final class DataPath implements AutoCloseable {
         return new ServingFilter(created.pair(), actor, options.clientTimeoutNanos);
     }
 
-    /// @param mayReopen whether a disk whose flushes keep failing is reopened. A primary's is not, because
-    ///     that would hide the loss of writes from its clients
-    private void testDisk(boolean mayReopen) throws BlockException {
+    /// Only a secondary reopens a disk whose flushes keep failing, which would hide the loss of writes from a primary's
+    /// clients. Only a secondary needs all its tables, because a failed primary could not resynchronise its peer.
+    private void testDisk(boolean isSecondary) throws BlockException {
         if (watch.hasOverdueRequests()) {
             throw new BlockException(Kind.TIMEOUT, "the disk has not answered an earlier request yet");
         }
@@ -268,8 +268,11 @@ final class DataPath implements AutoCloseable {
         used.drain();
         try {
             watch.test(rawDisk);
+            if (isSecondary) {
+                nodes.readTables();
+            }
         } catch (BlockException e) {
-            if (watch.reportDamage(e) || !mayReopen) {
+            if (watch.reportDamage(e) || !isSecondary) {
                 throw e;
             }
             reopenDisk();
@@ -281,6 +284,7 @@ final class DataPath implements AutoCloseable {
     private void reopenDisk() throws BlockException {
         try {
             nodes.renewDisk();
+            nodes.readTables();
         } catch (BlockException e) {
             boolean _ = watch.reportDamage(e);
             throw e;

@@ -11,7 +11,12 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.Integrity;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.block.qcow2.create.CreateOptions;
+import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Side;
@@ -362,7 +367,8 @@ class PairChecksumsTest {
         write(PRIMARY, 0, 1);
         write(PRIMARY, REGION_BYTES, 1);
         stopPair();
-        try (var file = new RandomAccessFile(StateFile.checksums(state(SECONDARY)).toFile(), "rw")) {
+        try (var file =
+                new RandomAccessFile(StateFile.checksums(state(SECONDARY)).toFile(), "rw")) {
             for (int offset : List.of(0, REGION_BYTES)) {
                 file.seek((2 << 20) + offset / BLOCK_BYTES * Integer.BYTES);
                 file.writeInt(9);
@@ -436,6 +442,30 @@ class PairChecksumsTest {
         assertEquals(2, read(PRIMARY, 0));
         awaitChecksums();
         assertStored(0, 1, 1);
+    }
+
+    @Slow
+    @Test
+    void a_secondary_that_cannot_read_a_table_of_its_image_stays_failed() throws Exception {
+        Path image = Files.createFile(directory.resolve("image.qcow2"));
+        try (FileDevice file = FileDevice.open(FileOptions.of(image))) {
+            Qcow2Creator.create(new Gate(file), null, CreateOptions.of(SIZE));
+        }
+        Path rules = Files.createFile(directory.resolve("rules"));
+        disks = host -> host.equals(PRIMARY)
+                ? Disks.lone(disk(host), "raw")
+                : new Disks(List.of(new Disks.Disk("", "blkdebug:%s:%s".formatted(rules, image), "qcow2")));
+        startPair(SyncMode.NONE);
+        write(PRIMARY, 0, 1);
+        stopPair();
+        Files.writeString(rules, "[inject-error]\nevent = \"l2_load\"\niotype = \"read\"\n");
+        startSecondary();
+        startPrimary(SyncMode.FULL);
+
+        await().atMost(Duration.ofSeconds(30))
+                .during(Duration.ofSeconds(3))
+                .untilAsserted(() -> assertEquals(
+                        "failed", node(SECONDARY).status().toJson().path("disk").asText()));
     }
 
     private void rollBack() throws Exception {
