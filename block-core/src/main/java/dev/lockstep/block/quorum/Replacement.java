@@ -1,11 +1,15 @@
 package dev.lockstep.block.quorum;
 
+import java.util.concurrent.locks.LockSupport;
+import java.time.Duration;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
 
 /// Replaces one child of a quorum that may be in use.
 record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progress progress) {
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
+
     void run(Voter old, ChildSource source) throws BlockException {
         String place = Voter.placeOf(source);
         if (io.ledger.all().stream().anyMatch(it -> !it.equals(old) && it.isCalled(place))) {
@@ -13,7 +17,7 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
         }
         boolean isInPlace = old.isCalled(place);
         if (isInPlace) {
-            if (old.isHung()) {
+            if (!becomesIdle(old)) {
                 throw io.invalid(
                         "%s has a request in flight that could undo a newer write; end it, or name another image"
                                 .formatted(old));
@@ -86,5 +90,19 @@ record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progr
             }
             next.source.succeed(old.source);
         }
+    }
+
+    /// Waits up to the I/O time-out for a child's calls to end. A call in flight need not be hung.
+    private boolean becomesIdle(Voter voter) {
+        long deadline = System.nanoTime() + io.settings.ioTimeout().toNanos();
+        do {
+            try (var _ = io.lockAll()) {
+                if (!voter.isHung()) {
+                    return true;
+                }
+            }
+            LockSupport.parkNanos(POLL_INTERVAL.toNanos());
+        } while (System.nanoTime() - deadline < 0);
+        return false;
     }
 }

@@ -1,5 +1,9 @@
 package dev.lockstep.block.quorum;
 
+import java.util.concurrent.Future;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.atomic.AtomicBoolean;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -329,6 +333,26 @@ class QuorumStateTest {
 
         assertInSync(start(FIFO, "cb"), 2);
         assertEquals(2, read(start(FIFO, "ab"), 0));
+    }
+
+    @Slow
+    @Test
+    void a_child_is_replaced_in_place_while_a_client_writes() throws Exception {
+        QuorumDevice quorum = start(MAJORITY, "abc");
+        AtomicBoolean isDone = new AtomicBoolean();
+        try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+            Future<?> client = threads.submit(() -> {
+                do { write(quorum, 0, 1); } while (!isDone.get());
+                return true;
+            });
+            try {
+                for (int round = 0; round < 10; round++) {
+                    quorum.replace(image("a").toString(), QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("a")), (_, _) -> {});
+                }
+            } finally { isDone.set(true); }
+            client.get();
+        }
+        assertInSync(quorum, 1);
     }
 
     private List<SimulatedDrive> drives() throws IOException {
