@@ -1,6 +1,7 @@
 package dev.lockstep.backup;
 
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Simulation;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
@@ -55,6 +56,7 @@ final class DirectoryStorage implements Storage {
     @Override
     public @Nullable Manifest readManifest() throws IOException {
         Path file = path(Manifest.FILE);
+        Simulation.access(file, 0);
         if (Files.notExists(file) || Files.isRegularFile(directory)) {
             return null;
         }
@@ -88,6 +90,7 @@ final class DirectoryStorage implements Storage {
 
     @Override
     public List<String> names() throws IOException {
+        Simulation.access(directory, 0);
         try (Stream<Path> all = Files.list(directory)) {
             return all.map(file -> file.getFileName().toString()).sorted().toList();
         }
@@ -105,7 +108,7 @@ final class DirectoryStorage implements Storage {
 
     @Override
     public BlockDevice open(Manifest manifest, String file) throws IOException {
-        return onImage(manifest, file, DirectoryStorage::openFile);
+        return Simulation.filter(directory, onImage(manifest, file, DirectoryStorage::openFile));
     }
 
     private interface FileCall<T> {
@@ -139,7 +142,7 @@ final class DirectoryStorage implements Storage {
     public Upload create(Manifest manifest, String file, long bytesMax) throws IOException {
         Path temporary = path("%s.%s.%s.new"
                 .formatted(file, manifest.repository(), lock.token().substring(0, 8)));
-        BlockDevice device = files.create(temporary);
+        BlockDevice device = Simulation.filter(directory, files.create(temporary));
         Gate gate = new Gate(device);
         return new Upload() {
             @Override

@@ -3,6 +3,7 @@ package dev.lockstep.backup;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.Simulation;
 import dev.lockstep.block.file.CacheMode;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
@@ -51,6 +52,7 @@ public class RepositoryFiles {
     /// Writes a file durably, replacing any file of that name.
     public void write(Path file, byte[] bytes) throws IOException {
         try {
+            Simulation.access(file, bytes.length);
             Files.deleteIfExists(file);
             Files.write(createOwned(file), bytes, StandardOpenOption.WRITE, StandardOpenOption.SYNC);
         } catch (IOException e) {

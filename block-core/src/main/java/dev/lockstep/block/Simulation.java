@@ -1,6 +1,7 @@
 package dev.lockstep.block;
 
 import java.io.Closeable;
+import java.nio.file.Path;
 import org.jspecify.annotations.Nullable;
 
 /// Lets a deterministic simulation use real files. A simulated thread does its own I/O and copying, because a real
@@ -15,6 +16,12 @@ public final class Simulation {
 
         /// Closes a descriptor if the calling thread's simulated process is killed. It may be closed by then.
         void closeOnKill(Closeable descriptor);
+
+        /// Delays or fails an operation on a file, as its simulated file system does.
+        void access(Path file, long writtenBytes) throws BlockException;
+
+        /// Returns a view of an open file whose requests are delayed or fail likewise. Closing it closes the file.
+        BlockDevice filter(Path file, BlockDevice device);
     }
 
     private static volatile @Nullable Hooks hooks;
@@ -39,5 +46,19 @@ public final class Simulation {
             installed.closeOnKill(descriptor);
         }
         return descriptor;
+    }
+
+    /// Precedes an operation on a shared file system, which a simulation can make slow, full or hung.
+    public static void access(Path file, long writtenBytes) throws BlockException {
+        Hooks installed = hooks;
+        if (installed != null && installed.isActive()) {
+            installed.access(file, writtenBytes);
+        }
+    }
+
+    /// Returns an open file of a shared file system. If the caller is simulated, it has that file system's faults.
+    public static BlockDevice filter(Path file, BlockDevice device) {
+        Hooks installed = hooks;
+        return installed != null && installed.isActive() ? installed.filter(file, device) : device;
     }
 }

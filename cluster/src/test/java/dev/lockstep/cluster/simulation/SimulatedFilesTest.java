@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.simulation;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.backup.Location;
@@ -17,6 +18,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -26,18 +28,12 @@ import java.time.ZoneOffset;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 class SimulatedFilesTest {
     private static final int SIZE = 1 << 20;
     private static final int CHANGED_BYTES = 64 << 10;
-
-    @BeforeAll
-    static void install() {
-        SimulatedFiles.install();
-    }
 
     private static Repository open(Path directory, Access access) throws IOException {
         return Repository.open(Location.parse(directory.toString(), null), access, null);
@@ -66,6 +62,7 @@ class SimulatedFilesTest {
     private static List<String> history(Path directory) {
         List<String> trace = new ArrayList<>();
         Simulator.run(1, trace::add, () -> {
+            var _ = SimulatedFiles.install();
             BlockDevice disk = new MemoryDevice(SIZE);
             for (int number = 1; number <= 3; number++) {
                 backUp(directory, disk, number);
@@ -95,6 +92,7 @@ class SimulatedFilesTest {
     @Test
     void a_killed_process_releases_its_repository(@TempDir Path directory) {
         Simulator.run(1, _ -> {}, () -> {
+            var _ = SimulatedFiles.install();
             SimulatedProcess writer = Simulator.current().process("writer");
             writer.start("backup", () -> {
                 try (Repository _ = open(directory, Access.CREATE)) {
@@ -105,6 +103,24 @@ class SimulatedFilesTest {
             assertThrows(RepositoryBusyException.class, () -> open(directory, Access.WRITE));
             writer.kill();
             backUp(directory, new MemoryDevice(SIZE), 1);
+        });
+    }
+
+    @Test
+    void a_repository_can_be_full_slow_or_hung(@TempDir Path directory) {
+        Simulator.run(1, _ -> {}, () -> {
+            SimulatedFileServer server = SimulatedFiles.install().server(directory);
+            BlockDevice disk = new MemoryDevice(SIZE);
+            backUp(directory, disk, 1);
+            server.setCondition(SimulatedFileServer.Condition.FULL);
+            assertThrows(IOException.class, () -> backUp(directory, disk, 2));
+            server.setCondition(SimulatedFileServer.Condition.SLOW);
+            Task<?> backup = Task.run("backup", () -> backUp(directory, disk, 2));
+            assertFalse(backup.join(Duration.ofSeconds(3)));
+            server.setCondition(SimulatedFileServer.Condition.HUNG);
+            assertFalse(backup.join(Duration.ofDays(1)));
+            server.setCondition(SimulatedFileServer.Condition.WORKING);
+            var _ = backup.await();
         });
     }
 }

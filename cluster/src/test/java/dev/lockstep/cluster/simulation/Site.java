@@ -62,6 +62,7 @@ public final class Site {
     private final Topology topology = new Topology();
     private final SimulatedEtcd etcd;
     private final SimulatedKeys keys;
+    private final SimulatedFiles files;
     private final NodeFabric nodes = new NodeFabric(topology);
     private final Hypervisors hypervisors;
     private final Map<String, SimulatedHost> hosts = new TreeMap<>();
@@ -75,7 +76,7 @@ public final class Site {
         this.directory = directory;
         etcd = new SimulatedEtcd(topology, runsEtcd ? NAMES.subList(0, 3) : List.of(SimulatedEtcd.EXTERNAL));
         keys = new SimulatedKeys(etcd, directory.resolve("keys"), NAMES.subList(0, hostCount));
-        SimulatedFiles.install();
+        files = SimulatedFiles.install();
         hypervisors = new Hypervisors(topology, nodes::open, (from, address) -> {
             SimulatedHost to = host(((Address.Tcp) address).host());
             return topology.connects(from, to.name()) && to.refuses();
@@ -142,6 +143,11 @@ public final class Site {
     /// Returns a directory that all hosts share.
     public Path shared() {
         return directory.resolve("shared");
+    }
+
+    /// Returns the server of [#shared] or of a directory below it, whose faults affect the repositories there.
+    public SimulatedFileServer fileServer(Path mounted) {
+        return files.server(mounted);
     }
 
     public Topology topology() {

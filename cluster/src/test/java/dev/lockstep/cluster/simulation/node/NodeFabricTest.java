@@ -17,7 +17,6 @@ import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.cluster.simulation.SimulatedFiles;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -51,7 +50,6 @@ final class NodeFabricTest {
 
     NodeFabricTest(@TempDir Path directory) {
         this.directory = directory;
-        SimulatedFiles.install();
     }
 
     private interface History {
