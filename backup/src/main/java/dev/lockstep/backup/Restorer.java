@@ -15,7 +15,9 @@ import dev.lockstep.block.qcow2.Qcow2Options;
 import dev.lockstep.block.qcow2.create.CreateOptions;
 import dev.lockstep.block.qcow2.create.Qcow2Creator;
 import dev.lockstep.block.raw.RawDevice;
+import dev.lockstep.block.text.Sizes;
 import java.io.IOException;
+import java.nio.file.FileStore;
 import java.nio.file.Files;
 import java.nio.file.Path;
 
@@ -44,7 +46,13 @@ public final class Restorer {
                         "cannot overwrite %s: it is inside the repository. Choose another target".formatted(target));
             }
             try (FileDevice file = ExclusiveDevices.open(FileOptions.of(target))) {
-                read(repository, disk, true, source -> copy(source, disk, file, Files.isRegularFile(target), format));
+                read(repository, disk, true, source -> {
+                    boolean regular = Files.isRegularFile(target);
+                    if (regular) {
+                        requireSpace(source, target, file.allocatedBytes());
+                    }
+                    copy(source, disk, file, regular, format);
+                });
             }
             return;
         }
@@ -61,7 +69,8 @@ public final class Restorer {
 
     /// Compares the backup's checksums, and writes it durably to the start of an open disk, such as an NBD export.
     ///
-    /// @param overwrite if false, the range to be written must read as zeroes
+    /// @param overwrite if false, the range to be written must read as zeroes. If true, only differing blocks are
+    written
     public static void restore(Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite)
             throws IOException, InterruptedException {
         String failed = "cannot restore %s to %s: ".formatted(disk.name(), device.description());
@@ -82,10 +91,28 @@ public final class Restorer {
                 throw new IOException(failed + "it contains data. Pass --force to overwrite it");
             }
             Gate source = Gate.readOnly(RawDevice.window(chain, 0, disk.sizeBytes()));
-            Interruption.copy(
-                    new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.with(!overwrite, false)));
+            if (overwrite) {
+                Delta.between(source, target).write(source, target);
+            } else {
+                Interruption.copy(
+                        new DeviceCopy(source, target, disk.sizeBytes(), CopyOptions.DEFAULT.withTargetIsZero()));
+            }
             target.flush();
         });
+    }
+
+    /// Rejects a disk that would not fit in place of a file, whose data would be lost for nothing.
+    private static void requireSpace(Gate source, Path target, long freedBytes) throws IOException {
+        FileStore store = Files.getFileStore(target);
+        long room = store.getUnallocatedSpace() + freedBytes;
+        if (store.getTotalSpace() > 0 && Delta.allocatedBytes(source, 0) > room) {
+            long needed = Delta.nonZeroBytes(source);
+            if (needed > room) {
+                throw new IOException(
+                        "cannot overwrite %s: the disk needs %s, and the file system has room for %s. Add space, or choose another target"
+                                .formatted(target, Sizes.human(needed), Sizes.human(room)));
+            }
+        }
     }
 
     private interface Transfer {

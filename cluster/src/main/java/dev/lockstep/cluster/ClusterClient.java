@@ -14,6 +14,7 @@ import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// Runs the cluster's commands on the service of any host. Thread-safe.
@@ -79,25 +80,45 @@ public final class ClusterClient implements AutoCloseable {
         return latest;
     }
 
-    /// Creates an empty volume, and returns when it accepts writes.
+    /// Rejects writes that do not fit into the pools. Returns empty if the service's release cannot check that.
+///
+/// @param partial whether new volumes may start with fewer replicas for lack of space
+public Optional<VolumeCalls.SpacePlan> planSpace(List<VolumeCalls.Demand> volumes, boolean partial) throws IOException, InterruptedException {
+try {
+return Optional.of(call(VolumeCalls.PLAN_SPACE, new VolumeCalls.Demands(volumes, partial)));
+} catch (QmpException e) {
+if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
+return Optional.empty();
+}
+throw e;
+}
+}
+
+/// Creates an empty volume, and returns when it accepts writes.
     ///
     /// @param replicas 0 for the default: three, or two in a cluster of two hosts
     public VolumeStatus create(String name, long sizeBytes, int replicas) throws IOException, InterruptedException {
-        return create(name, sizeBytes, replicas, false, null);
-    }
+        return create(new VolumeCalls.Demand(name, 0, sizeBytes, replicas));
+}
+
+/// Creates an empty volume on hosts that have room for its data.
+public VolumeStatus create(VolumeCalls.Demand volume) throws IOException, InterruptedException {
+return begin(volume, false, null);
+}
 
     /// Creates a volume with content. If the importer fails or this process ends first, the volume is deleted.
     public VolumeStatus create(String name, long sizeBytes, int replicas, Importer importer)
             throws IOException, InterruptedException {
-        return create(name, sizeBytes, replicas, null, importer);
+        return create(new VolumeCalls.Demand(name, 0, sizeBytes, replicas), null, importer);
     }
 
-    /// Creates a volume like [#create(String,long,int,Importer)].
+    /// Creates a volume like [#create(String,long,int,Importer)], on hosts that have room for its data.
     ///
     /// @param sha256 the digest of the content, for a read-only volume; null for a writable one
-    public VolumeStatus create(String name, long sizeBytes, int replicas, @Nullable String sha256, Importer importer)
+    public VolumeStatus create(VolumeCalls.Demand volume, @Nullable String sha256, Importer importer)
             throws IOException, InterruptedException {
-        VolumeStatus created = create(name, sizeBytes, replicas, true, sha256);
+        String name = volume.name();
+VolumeStatus created = begin(volume, true, sha256);
         try {
             importer.write(created.exportWith(sha256 == null ? "" : ClientServer.RESERVED));
         } catch (IOException | InterruptedException | RuntimeException e) {
@@ -112,11 +133,9 @@ public final class ClusterClient implements AutoCloseable {
         return volume(name);
     }
 
-    private VolumeStatus create(String name, long sizeBytes, int replicas, boolean importing, @Nullable String sha256)
-            throws IOException, InterruptedException {
-        return call(
-                VolumeCalls.CREATE,
-                new VolumeCalls.Create(name, sizeBytes, replicas == 0 ? null : (long) replicas, importing, sha256));
+    private VolumeStatus begin(VolumeCalls.Demand volume, boolean importing, @Nullable String sha256) throws IOException, InterruptedException {
+boolean takesData = volume.data() > 0 && planSpace(List.of(), false).isPresent();
+return call(VolumeCalls.CREATE, new VolumeCalls.Create(volume.name(), volume.size(), volume.replicas() == 0 ? null : volume.replicas(), importing, sha256, takesData ? volume.data() : null));
     }
 
     /// Grows a volume, and returns when it has the new size.

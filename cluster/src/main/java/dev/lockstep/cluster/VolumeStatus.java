@@ -90,7 +90,7 @@ public record VolumeStatus(
         REBUILDING,
         /// It serves with fewer replicas, its replicas differ, or it has lost blocks.
         DEGRADED,
-        /// It has no primary, has too few replicas to accept writes, or is being reverted.
+        /// It has no primary, has too few replicas to accept writes, or is being reverted or restored.
         UNAVAILABLE,
         /// A state of a later release.
         @JsonEnumDefaultValue

@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.memory.MemoryDevice;
+import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.service.ClusterService;
@@ -123,7 +124,7 @@ class ClusterLostBlocksIT {
 
     private void restoreReadOnlyVolume(TestCluster cluster) throws Exception {
         String sha256 = MediaVolumes.digest(new MemoryDevice(BLOCK));
-        VolumeStatus volume = cluster.on("a").create("cd.iso", BLOCK, 1, sha256, export -> {
+        VolumeStatus volume = cluster.on("a").create(new VolumeCalls.Demand("cd.iso", BLOCK, BLOCK, 1), sha256, export -> {
             try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
                 disk.write(0, ByteBuffer.allocate(BLOCK), Set.of());
                 disk.flush();

@@ -10,6 +10,7 @@ import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.importer.ImageCopy;
 import dev.lockstep.cluster.importer.ImportSource;
+import dev.lockstep.cluster.procedure.SpaceEstimate;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -84,8 +85,10 @@ final class CreateCommand extends VolumeCommand.Named {
                             "cannot create %s: %s has %d bytes, which is more than SIZE; pass a larger SIZE, or none"
                                     .formatted(Names.quote(name), from, needed));
                 }
-                print(client.create(
-                        name, bytes, count, export -> ImageCopy.run(source, path, export, this::printProgress)));
+                SpaceEstimate space = new SpaceEstimate();
+space.add(name, source, bytes, count);
+var _ = space.check(client, false, this::printProgress);
+print(client.create(space.demand(name), null, export -> ImageCopy.run(source, path, export, this::printProgress)));
             }
         } else if (format != null) {
             throw new UsageError("--format is the format of --from, which is missing");

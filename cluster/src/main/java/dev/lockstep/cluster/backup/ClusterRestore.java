@@ -1,38 +1,29 @@
 package dev.lockstep.cluster.backup;
 
+import dev.lockstep.backup.Interruption;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.backup.Restorer;
 import dev.lockstep.backup.Verifier;
-import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Network;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeClaim;
-import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.DomainXml;
 import dev.lockstep.cluster.guest.FirmwareKind;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestDefinitions;
 import dev.lockstep.cluster.guest.GuestHandover;
-import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.snapshot.SnapshotLimits;
-import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
-import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -40,7 +31,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -51,16 +41,6 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class ClusterRestore {
-    private static final int SECTOR_BYTES = 512;
-
-    /// @param existing null if the volume is new
-    private record Part(
-            Manifest.Disk disk, String volume, @Nullable VolumeStatus existing) {
-        long sizeBytes() {
-            return Math.ceilDiv(disk.sizeBytes(), SECTOR_BYTES) * SECTOR_BYTES;
-        }
-    }
-
     private final ClusterClient client;
     private final Network network;
     private final Repository repository;
@@ -69,6 +49,8 @@ public final class ClusterRestore {
     private final Consumer<String> progress;
     private final Contents contents;
     private final ClusterStatus cluster;
+private final SettingsRestore settings;
+private final RestoreWriter writer;
 
     /// @param network opens the volumes' exports
     /// @param force whether existing volumes may be overwritten
@@ -91,13 +73,15 @@ public final class ClusterRestore {
         if (cluster.fault() != null) {
             throw new IOException(cluster.fault());
         }
+settings = new SettingsRestore(client, cluster, contents, progress);
+writer = new RestoreWriter(network, repository, settings);
     }
 
     /// Restores one disk of the backup as a volume.
     public void volume(Manifest.Disk disk, String name) throws IOException, InterruptedException {
-        Part part = plan(disk, name, null);
+        RestorePart part = plan(disk, name, null);
         if (part.existing() == null) {
-            create(List.of(part), () -> {});
+            write(List.of(part), null, () -> {});
         } else {
             verify(List.of(part));
             String guest = part.existing().guest();
@@ -105,7 +89,7 @@ public final class ClusterRestore {
                 throw new IOException("the guest %s has disks outside the cluster. Run `lockstep guest import` first"
                         .formatted(Names.quote(guest)));
             }
-            withSnapshot(List.of(name), guest, () -> overwrite(part));
+            write(List.of(part), guest, () -> {});
         }
     }
 
@@ -122,31 +106,24 @@ public final class ClusterRestore {
             requireReplaceable(existing.get(), saved);
         }
         Map<String, String> names = saved.volumesOfCopy(name);
-        List<Part> fresh = new ArrayList<>();
-        List<Part> overwritten = new ArrayList<>();
+        List<RestorePart> parts = new ArrayList<>();
         for (Manifest.Disk disk : backup.disks()) {
             if (contents.media().containsKey(disk.name())) {
                 continue;
             }
-            Part part = plan(disk, names.getOrDefault(disk.name(), disk.name()), name);
-            (part.existing() == null ? fresh : overwritten).add(part);
+            parts.add(plan(disk, names.getOrDefault(disk.name(), disk.name()), name));
         }
-        verify(overwritten);
+        verify(overwritten(parts));
         MediaRestore media = restoreMedia();
-        withSnapshot(overwritten.stream().map(Part::volume).toList(), existing.isPresent() ? name : null, () -> {
-            create(fresh, () -> {
-                for (Part part : overwritten) {
-                    overwrite(part);
-                }
-            });
-            Path socket = socket(names.values().iterator().next());
+        write(parts, existing.isPresent() ? name : null, () -> {
+Path socket = socket(names.values().iterator().next());
             String xml = GuestDefinitions.copy(
                     media.insertInto(saved.xml(), socket), socket, name, names, !name.equals(saved.name()));
             var _ = client.call(
                     GuestCalls.CREATE,
                     new GuestCalls.Create(name, xml, false, saved.restartAfterSeconds(), existing.isPresent(), 0));
             if (existing.isEmpty() && contents.policy() != null) {
-                setPolicy(name, contents.policy());
+                settings.setPolicy(name, contents.policy());
             }
         });
     }
@@ -157,47 +134,21 @@ public final class ClusterRestore {
         for (Manifest.Disk disk : backup.disks()) {
             String sha256 = contents.media().get(disk.name());
             if (sha256 != null) {
-                Part part = new Part(disk, disk.name(), null);
+                RestorePart part = new RestorePart(disk, disk.name(), null);
                 media.restore(
                         disk,
                         sha256,
                         contents.replicas().getOrDefault(disk.name(), 0),
-                        () -> place(
-                                part,
-                                replicas -> volumes.obtain(
-                                        disk.name(), sha256, part.sizeBytes(), replicas, it -> write(part, it))));
+                        () -> {
+writer.plan(List.of(part));
+return writer.create(part, replicas -> volumes.obtain(disk.name(), sha256, part.sizeBytes(), replicas, it -> writer.fill(part, it)));
+});
             }
         }
         return media;
     }
 
-    /// A rule that keeps two guests apart returns with the second of them.
-    private void setPolicy(String guest, GuestPolicy policy) throws IOException, InterruptedException {
-        List<String> rivals = client.status().guests().stream()
-                .map(GuestStatus::name)
-                .filter(it -> !it.equals(guest) && policy.apartFrom().contains(it))
-                .toList();
-        List<String> hosts = cluster.hosts().stream()
-                .map(it -> it.name())
-                .filter(policy.hosts()::contains)
-                .toList();
-        if (hosts.size() < policy.hosts().size()) {
-            progress.accept(
-                    "the guest was limited to the hosts %s, and may now run on %s; see `lockstep guest set --hosts`"
-                            .formatted(
-                                    String.join(", ", policy.hosts()),
-                                    hosts.isEmpty() ? "all" : String.join(", ", hosts)));
-        }
-        var _ = client.call(
-                GuestCalls.SET,
-                new GuestCalls.Change(
-                        guest, (long) policy.startOrder(), (long) policy.startDelaySeconds(), rivals, null));
-        if (!hosts.isEmpty()) {
-            restoreSetting(
-                    "guest set %s --hosts %s".formatted(guest, String.join(",", hosts)),
-                    () -> client.call(GuestCalls.SET, new GuestCalls.Change(guest, null, null, null, hosts)));
-        }
-    }
+    
 
     /// Runs a step while this host may write to the volumes of a guest, if there is one.
     private void withGuest(@Nullable String guest, Task.Action step) throws IOException, InterruptedException {
@@ -243,14 +194,14 @@ public final class ClusterRestore {
     }
 
     /// @param guest the guest that is being restored; null if there is none
-    private Part plan(Manifest.Disk disk, String name, @Nullable String guest)
+    private RestorePart plan(Manifest.Disk disk, String name, @Nullable String guest)
             throws IOException, InterruptedException {
         VolumeStatus existing = cluster.volumes().stream()
                 .filter(it -> it.name().equals(name))
                 .findAny()
                 .orElse(null);
         if (existing == null) {
-            return new Part(disk, name, null);
+            return new RestorePart(disk, name, null);
         }
         if (existing.sha256() != null) {
             throw new IOException("the volume %s is read-only. Choose another name".formatted(name));
@@ -265,7 +216,7 @@ public final class ClusterRestore {
                     "the volume %s belongs to the guest %s. Choose another name".formatted(name, Names.quote(user)));
         }
         requireUnused(cluster, client.awaitDisconnects(existing));
-        Part part = new Part(disk, name, existing);
+        RestorePart part = new RestorePart(disk, name, existing);
         if (user != null || guest != null) {
             requireFirmwareFits(part, existing);
         }
@@ -273,7 +224,7 @@ public final class ClusterRestore {
     }
 
     /// Rejects a part that would leave a guest with firmware state that it cannot use.
-    private void requireFirmwareFits(Part part, VolumeStatus existing) throws IOException, InterruptedException {
+    private void requireFirmwareFits(RestorePart part, VolumeStatus existing) throws IOException, InterruptedException {
         Path socket = socket(part.volume());
         String user = existing.guest();
         Definition saved = contents.guest();
@@ -296,8 +247,8 @@ public final class ClusterRestore {
     }
 
     /// Rejects a damaged backup or a wrong key before anything is changed.
-    private void verify(List<Part> parts) throws IOException, InterruptedException {
-        for (Part part : parts) {
+    private void verify(List<RestorePart> parts) throws IOException, InterruptedException {
+        for (RestorePart part : parts) {
             new Verifier(repository, Verifier.Depth.CHECKSUM)
                     .require(part.disk().file(), "restore " + part.disk().name());
             try (Closer resources = new Closer()) {
@@ -306,131 +257,50 @@ public final class ClusterRestore {
         }
     }
 
-    /// Creates and fills volumes, and then runs a step. All are deleted if anything fails or this process ends.
-    private void create(List<Part> parts, Task.Action then) throws IOException, InterruptedException {
-        if (parts.isEmpty()) {
-            then.run();
-            return;
-        }
-        Part part = parts.getFirst();
-        String _ = place(
-                part,
-                replicas -> client.create(part.volume(), part.sizeBytes(), replicas, export -> {
-                            write(part, export);
-                            create(parts.subList(1, parts.size()), then);
-                        })
-                        .name());
-        // The limits would have slowed the restore.
-        setLimits(part);
-    }
+    private static List<RestorePart> overwritten(List<RestorePart> parts) {
+return parts.stream().filter(it -> it.existing() != null).toList();
+}
 
-    private interface Creation {
-        /// Creates a volume, and returns its name.
-        String run(int replicas) throws IOException, InterruptedException;
-    }
+private void planAndWrite(List<RestorePart> parts, @Nullable String guest, Task.Action then) throws IOException, InterruptedException {
+boolean isLost = guest != null && client.status().guests().stream().anyMatch(it -> it.name().equals(guest) && !it.isStopped());
+// A rejection must not cost the guest its saved memory.
+writer.plan(parts);
+withGuest(guest, () -> {
+if (isLost) {
+// Its instance could write until now.
+writer.plan(parts);
+}
+writer.write(parts);
+then.run();
+});
+}
 
-    /// Creates a volume with as many of its replicas as the cluster can have, and returns its name.
-    private String place(Part part, Creation creation) throws IOException, InterruptedException {
-        int wanted = contents.replicas().getOrDefault(part.disk().name(), 0);
-        int replicas = Math.min(wanted, cluster.hosts().size());
-        if (replicas < wanted) {
-            progress.accept("%s gets %d replicas instead of %d, because the cluster has no more hosts"
-                    .formatted(part.volume(), replicas, wanted));
-        }
-        int available = (int) cluster.hosts().stream()
-                .filter(it -> it.online() && it.mode() == HostRecord.Mode.ACTIVE)
-                .count();
-        int placed = Math.min(replicas, Math.max(1, available));
-        String name = creation.run(placed);
-        if (placed < replicas) {
-            progress.accept(
-                    "%s has %d of its %d replicas until more hosts are available".formatted(name, placed, replicas));
-            restoreSetting(
-                    "volume set %s --replicas %d".formatted(name, replicas),
-                    () -> client.call(BackupCalls.SET_REPLICAS, new BackupCalls.SetReplicas(name, replicas)));
-        }
-        return name;
-    }
-
-    private void setLimits(Part part) throws InterruptedException {
-        String name = part.volume();
-        VolumeSettings saved = contents.settings().getOrDefault(part.disk().name(), VolumeSettings.DEFAULT);
-        if (saved.iops() != 0 || saved.bytesPerSecond() != 0) {
-            restoreSetting(
-                    "volume set %s --iops %d --bandwidth %d".formatted(name, saved.iops(), saved.bytesPerSecond()),
-                    () -> client.call(
-                            VolumeCalls.SET,
-                            new VolumeCalls.Settings(name, null, saved.iops(), saved.bytesPerSecond())));
-        }
-        SnapshotLimits limits =
-                contents.snapshotLimits().getOrDefault(part.disk().name(), SnapshotLimits.NONE);
-        if (!limits.equals(SnapshotLimits.NONE)) {
-            restoreSetting(
-                    "snapshot limit %s --count %d --space %d".formatted(name, limits.count(), limits.spaceBytes()),
-                    () -> client.call(
-                            SnapshotCalls.LIMIT, new SnapshotCalls.Limit(name, limits.count(), limits.spaceBytes())));
-        }
-    }
-
-    /// A cluster with hosts of an earlier release may reject a setting, which must not cost the restored data.
-    private void restoreSetting(String command, Task.Work<?> change) throws InterruptedException {
-        try {
-            var _ = change.run();
-        } catch (IOException e) {
-            progress.accept(
-                    "a setting is not restored: %s. Run `lockstep %s` later".formatted(e.getMessage(), command));
-        }
-    }
-
-    private void overwrite(Part part) throws IOException, InterruptedException {
-        VolumeStatus existing = Objects.requireNonNull(part.existing());
-        if (existing.sizeBytes() < part.sizeBytes()) {
-            VolumeStatus _ = client.resize(part.volume(), part.sizeBytes());
-        }
-        write(part, existing.exportWith(ClientServer.RESERVED));
-    }
-
-    private void write(Part part, NbdUri export) throws IOException, InterruptedException {
-        progress.accept("restoring " + part.volume());
-        try (BlockDevice volume = network.open(RemoteOptions.of(export))) {
-            Restorer.restore(repository, part.disk(), volume, part.existing() != null);
-            long end = part.disk().sizeBytes();
-            if (volume.size() > end) {
-                new Gate(volume).zero(end, volume.size() - end, WriteFlag.UNMAP);
-                volume.flush();
-            }
-        }
-    }
-
-    /// Runs a step that overwrites volumes, after a snapshot of them.
-    ///
-    /// @param guest the existing guest that they belong to; null if there is none
-    private void withSnapshot(List<String> volumes, @Nullable String guest, Task.Action step)
-            throws IOException, InterruptedException {
-        if (volumes.isEmpty()) {
-            withGuest(guest, step);
-            return;
-        }
-        // A service of an earlier release could not end the restore, and rejects this.
+/// Writes volumes after a snapshot of those that exist, and runs a step before it admits their clients.
+///
+/// @param guest the existing guest that they belong to; null if there is none
+private void write(List<RestorePart> parts, @Nullable String guest, Task.Action then) throws IOException, InterruptedException {
+List<String> volumes = overwritten(parts).stream().map(RestorePart::volume).toList();
+if (volumes.isEmpty()) {
+planAndWrite(parts, guest, then);
+return;
+}
+// A service of an earlier release could not end the restore, and rejects this.
         var _ = client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(List.of()));
         String suffix = "@before-restore-" + Names.randomId().substring(0, 8);
         List<String> names = volumes.stream().map(it -> it + suffix).toList();
         var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(names, false, false, true));
-        AtomicBoolean hasBegun = new AtomicBoolean();
         try {
-            requireUnused(volumes);
-            withGuest(guest, () -> {
-                hasBegun.set(true);
-                step.run();
-            });
-        } catch (IOException e) {
-            if (!hasBegun.get()) {
-                deleteSnapshots(names);
+requireUnused(volumes);
+planAndWrite(parts, guest, then);
+} catch (IOException | InterruptedException e) {
+if (!writer.hasOverwritten()) {
+// The operator may have interrupted a long comparison.
+Interruption.shield(() -> deleteSnapshots(names));
                 throw e;
             }
             throw new IOException(
                     "%s. The data may be partly overwritten, so clients are refused: repeat the command, or run `lockstep snapshot revert` and `lockstep snapshot delete` for %s"
-                            .formatted(e.getMessage(), String.join(" and ", names)),
+                            .formatted(Objects.requireNonNullElse(e.getMessage(), "interrupted"), String.join(" and ", names)),
                     e);
         }
         for (String kept : client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(volumes))) {

@@ -47,7 +47,8 @@ public final class HostPool implements AutoCloseable {
     private final String host;
     private final CatalogStore store;
     private final Duration timeout;
-    private final Loop loop = new Loop("pool", this::examine);
+    private final ExpectedWrites expectedWrites = new ExpectedWrites();
+private final Loop loop = new Loop("pool", this::examine);
     private final Notifier examinations = new Notifier();
     private volatile boolean examined;
 
@@ -185,7 +186,16 @@ public final class HostPool implements AutoCloseable {
         return space;
     }
 
-    /// Measures the file system of a replica's file now, on the caller's thread.
+    /// Measures the pool now.
+Pool.Space measure() throws IOException, InterruptedException {
+return use(pool::space, timeout);
+}
+
+public ExpectedWrites expectedWrites() {
+return expectedWrites;
+}
+
+/// Measures the file system of a replica's file now, on the caller's thread.
     public Pool.Space spaceAt(Path file) {
         return pool.spaceAt(file);
     }
@@ -206,7 +216,7 @@ public final class HostPool implements AutoCloseable {
         return use(() -> pool.find(volume), UNLIMITED);
     }
 
-    long usedBytes(VolumeRecord volume) throws IOException, InterruptedException {
+    public long usedBytes(VolumeRecord volume) throws IOException, InterruptedException {
         if (isHung()) {
             throw new IOException(HUNG);
         }

@@ -11,7 +11,6 @@ import dev.lockstep.cluster.plan.PoolUsage;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.colo.machine.MemberStatus;
-import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
@@ -27,7 +26,7 @@ import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Measures replicas, keeps the cluster's own copying from filling a pool, and describes full pools for the status.
+/// Measures replicas and pools, and describes full pools for the status.
 ///
 /// @hidden
 public final class ReplicaSpace {
@@ -43,7 +42,13 @@ public final class ReplicaSpace {
     ///
     /// @param usedBytes the space that the host's replica takes; 0 if it has none
     /// @param room the space of its pool
-    public record Usage(long usedBytes, Pool.Space room) {}
+    /// @param expectedBytes what the pool's [ExpectedWrites] have yet to allocate, by the volume's ID
+public record Usage(long usedBytes, Pool.Space room, Map<String, Long> expectedBytes) {
+public Usage {
+// Release 754cf931 reports none.
+expectedBytes = Map.copyOf(Objects.requireNonNullElse(expectedBytes, Map.of()));
+}
+}
 
     private static final Call<Query, Usage> USAGE = Call.internal(
             "x-host-usage", "Returns the space that this host's replica takes.", Query.class, Usage.class);
@@ -68,7 +73,8 @@ public final class ReplicaSpace {
         long used = volume == null || !volume.id().equals(query.id())
                 ? 0
                 : host.pool().usedBytes(volume);
-        return new Usage(used, host.pool().space());
+        Map<String, Long> expected = host.pool().expectedWrites().remainingBytes(host.view().catalog(), host.pool());
+return new Usage(used, host.pool().measure(), expected);
     }
 
     private static PoolUsage measurePool(LocalHost host) throws InterruptedException {
@@ -105,36 +111,12 @@ public final class ReplicaSpace {
         return local.peers().gather(hosts, USAGE, new Query(volume.name(), volume.id()));
     }
 
-    /// Rejects a new replica whose data would not fit into a host's pool. If the primary or that host does not report
-    /// its usage, as those of earlier releases do not, the [Reserve] stops the copy instead.
-    public static void requireRoom(LocalHost local, ClusterView view, VolumeRecord volume, String target)
-            throws IOException {
-        Optional<String> primary = view.membership(volume).map(Membership::primary);
-        if (volume.origin() != null || primary.isEmpty()) {
-            return;
-        }
-        List<HostRecord> both = Stream.of(primary.get(), target)
-                .distinct()
-                .map(it -> view.catalog().hosts().get(it))
-                .filter(Objects::nonNull)
-                .toList();
-        var usage = usage(local, both, volume);
-        Usage source = usage.get(primary.get());
-        Usage there = usage.get(target);
-        if (source != null
-                && there != null
-                && there.room().totalBytes() > 0
-                && source.usedBytes() - there.usedBytes() > there.room().copyBytes()) {
-            throw new IOException(
-                    "the volume has %d MiB of data, and the pool of %s has room for %d MiB; add space there, or choose another host with `lockstep volume move`"
-                            .formatted(
-                                    Math.ceilDiv(source.usedBytes(), 1 << 20),
-                                    target,
-                                    there.room().copyBytes() >> 20));
-        }
-    }
+    /// Returns the space of the pools of those of some hosts that report it, without that of a replica.
+static Map<String, Usage> usage(LocalHost local, List<HostRecord> hosts) {
+return local.peers().gather(hosts, USAGE, new Query("", ""));
+}
 
-    /// Describes a host's pool if it is full or nearly full.
+/// Describes a host's pool if it is full or nearly full.
     public static Optional<Note> hostNote(String host, HostReport report) {
         Pool.Space space = space(report);
         if (space.totalBytes() == 0 || (space.copyBytes() > 0 && space.freeBytes() >= space.totalBytes() / 20)) {

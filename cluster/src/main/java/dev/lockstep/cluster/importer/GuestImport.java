@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.VolumeCalls.Demand;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.guest.Definition;
@@ -15,6 +16,7 @@ import dev.lockstep.cluster.guest.GuestCalls.Add;
 import dev.lockstep.cluster.guest.GuestCalls.Added;
 import dev.lockstep.cluster.guest.GuestCalls.ImportCheck;
 import dev.lockstep.cluster.guest.GuestCalls.Importable;
+import dev.lockstep.cluster.procedure.SpaceEstimate;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.image.OpenImage;
@@ -29,6 +31,7 @@ import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
@@ -58,7 +61,12 @@ public final class GuestImport {
     private final Map<String, OpenImage> images = new LinkedHashMap<>();
 
     private final List<String> originals = new ArrayList<>();
-    private String prefix = "";
+    private final SpaceEstimate space = new SpaceEstimate();
+
+/// The name of the volume for each disk, by target.
+private final Map<String, String> names = new HashMap<>();
+
+private String prefix = "";
 
     private GuestImport(ClusterClient client, Virsh virsh, int replicas, Consumer<String> progress) {
         this.client = client;
@@ -154,6 +162,7 @@ public final class GuestImport {
 
         MediaImport media = new MediaImport(client, virsh, replicas, progress);
         media.copy(before, live);
+planSpace(attached);
         for (DomainDisk disk : attached) {
             copyAttached(disk);
         }
@@ -162,7 +171,7 @@ public final class GuestImport {
             Gate source = image.getValue().connect(true);
             volumes.put(
                     image.getKey(),
-                    create(image.getKey(), source, Math.ceilDiv(source.size(), SECTOR_BYTES) * SECTOR_BYTES));
+                    create(image.getKey(), source, planned(image.getKey())));
         }
 
         DomainXml next = virsh.next();
@@ -203,7 +212,26 @@ public final class GuestImport {
         return next.text();
     }
 
-    private static void check(DomainXml next, List<DomainDisk> attached, boolean vhostUser) throws IOException {
+    /// Rejects disks that do not fit into the pools together, before the first one is copied.
+private void planSpace(List<DomainDisk> attached) throws IOException, InterruptedException {
+for (DomainDisk disk : attached) {
+String info = virsh.run("domblkinfo", disk.target());
+long bytes = Virsh.number(info, "Capacity");
+long data = disk.discards() ? Math.min(bytes, Virsh.number(info, "Allocation")) : bytes;
+space.add(new Demand(freeName(disk.target()), data, bytes, replicas));
+}
+for (Map.Entry<String, OpenImage> image : images.entrySet()) {
+Gate source = image.getValue().connect(true);
+space.add(freeName(image.getKey()), source, Math.ceilDiv(source.size(), SECTOR_BYTES) * SECTOR_BYTES, replicas);
+}
+var _ = space.check(client, false, progress);
+}
+
+private Demand planned(String target) {
+return space.demand(Objects.requireNonNull(names.get(target)));
+}
+
+private static void check(DomainXml next, List<DomainDisk> attached, boolean vhostUser) throws IOException {
         for (DomainDisk disk : attached) {
             if (disk.hasMirror()) {
                 throw new IOException("its disk %s has a block job; wait for its end".formatted(disk.target()));
@@ -253,25 +281,23 @@ public final class GuestImport {
         try {
             Files.write(copy, Files.readAllBytes(file));
             try (OpenImage image = ImportSource.open(copy.toString(), "raw")) {
-                nvram.moveTo(create("nvram", image.connect(true), Files.size(copy)));
+                nvram.moveTo(create("nvram", image.connect(true), new Demand(freeName("nvram"), Files.size(copy), Files.size(copy), replicas)));
             }
         } finally {
             Files.delete(copy);
         }
     }
 
-    private String create(String target, Gate source, long bytes) throws IOException, InterruptedException {
-        String name = freeName(target);
-        progress.accept("copying %s to the volume %s".formatted(target, name));
+    private String create(String target, Gate source, Demand volume) throws IOException, InterruptedException {
+progress.accept("copying %s to the volume %s".formatted(target, volume.name()));
         Consumer<String> lines = line -> progress.accept(target + ": " + line);
-        return note(client.create(name, bytes, replicas, export -> ImageCopy.run(source, target, export, lines)));
+        return note(client.create(volume, null, export -> ImageCopy.run(source, target, export, lines)));
     }
 
     /// Copies a disk of the instance with a block job, and switches the instance and the definition to the volume.
     private void copyAttached(DomainDisk disk) throws IOException, InterruptedException {
         String target = disk.target();
-        long bytes = Virsh.number(virsh.run("domblkinfo", target), "Capacity");
-        VolumeStatus created = client.create(freeName(target), bytes, replicas);
+        VolumeStatus created = client.create(planned(target));
         String volume = note(created);
         progress.accept("copying %s to the volume %s".formatted(target, volume));
         if (!disk.discards()) {
@@ -292,7 +318,8 @@ public final class GuestImport {
         for (int number = 2; taken.contains(name); number++) {
             name = "%s-%s-%d".formatted(prefix, target, number);
         }
-        return name;
+        names.put(target, name);
+return name;
     }
 
     /// Lists a new volume as unused, and returns its name.

@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.function.BiFunction;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -31,7 +32,9 @@ public final class Placement {
     private final Reachability links;
     private final Map<String, Long> provisionedBytes = new HashMap<>();
 
-    public Placement(ClusterView view) {
+    private BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom = (_, _) -> Optional.empty();
+
+public Placement(ClusterView view) {
         this.view = view;
         links = new Reachability(view);
         for (VolumeRecord volume : view.catalog().volumes().values()) {
@@ -40,12 +43,17 @@ public final class Placement {
         }
     }
 
-    /// Returns the sum of the sizes of a host's replicas.
+    /// Sets a further obstacle: why a host's pool cannot take the data of a volume.
+public void avoid(BiFunction<String, VolumeRecord, Optional<String>> obstacle) {
+lackOfRoom = obstacle;
+}
+
+/// Returns the sum of the sizes of a host's replicas.
     public long provisionedBytes(String host) {
         return provisionedBytes.getOrDefault(host, 0L);
     }
 
-    /// Returns why a host cannot receive a replica of a volume, as a clause that begins with its name.
+    /// Returns why a host cannot receive a replica of a volume, as a clause that names it.
     public Optional<String> obstacle(HostRecord host, VolumeRecord volume) {
         if (host.mode() != HostRecord.Mode.ACTIVE) {
             return Optional.of(host.name() + " is " + host.mode());
@@ -65,7 +73,7 @@ public final class Placement {
         if (!sources.isEmpty() && links.cutFrom(host.name()).containsAll(sources)) {
             return Optional.of("%s has no link to %s".formatted(host.name(), String.join(" or ", sources)));
         }
-        return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes());
+        return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes()).or(() -> lackOfRoom.apply(host.name(), volume));
     }
 
     /// Returns why a host cannot provision more bytes, as a clause that begins with its name.

@@ -75,7 +75,7 @@ public record MediaVolumes(ClusterClient client, Network network, Consumer<Strin
         String name = freeName(label, sha256);
         progress.accept("copying %s to the read-only volume %s".formatted(label, name));
         try {
-            return client.create(name, sizeBytes, replicas, sha256, export -> {
+            return client.create(new VolumeCalls.Demand(name, sizeBytes, sizeBytes, replicas), sha256, export -> {
                         importer.write(export);
                         if (!digest(export).equals(sha256)) {
                             throw new IOException(

@@ -34,6 +34,7 @@ import dev.lockstep.cluster.volume.Rebalancer;
 import dev.lockstep.cluster.volume.RecoveryCommands;
 import dev.lockstep.cluster.volume.ReplicaDeletion;
 import dev.lockstep.cluster.volume.Scrubber;
+import dev.lockstep.cluster.volume.SpaceCommands;
 import dev.lockstep.cluster.volume.VerifyCommands;
 import dev.lockstep.cluster.volume.VolumeCommands;
 import dev.lockstep.cluster.volume.VolumeCreation;
@@ -154,6 +155,7 @@ public final class ClusterService implements AutoCloseable {
         register(shutdown.commands());
         register(new HostEvents(host).commands());
         register(ReplicaSpace.commands(host));
+register(new SpaceCommands(host).commands());
         register(List.of(ReplicaDeletion.command(host)));
         register(new VolumeCommands(host, creation, new VolumeObserver(host)).commands());
         VolumeDeletion deletion = new VolumeDeletion(host, creation, guests);

@@ -4,40 +4,54 @@ import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.host.HostReport;
-import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.host.SpaceCheck;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.node.ReplicaSnapshots.RevertNeeds;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 
-/// Rejects a revert that could not complete, before it changes anything. Not thread-safe.
+/// Rejects a revert that could not complete, before it changes anything. 
 final class RevertCheck {
-    /// The journal's headers and indexes take up to this fraction of its data.
-    private static final int OVERHEAD_FRACTION = 32;
+    private static final String REMEDY = "add space, or delete the newer snapshots, which keep the data that the revert replaces";
 
     private final SnapshotHost host;
     private final ClusterView view;
     private final boolean zeroLost;
 
-    /// What the volumes that were added take on each host.
-    private final Map<String, Long> neededBytes = new HashMap<>();
-
-    /// The space that the holders have just measured. That in a [HostReport] may be some seconds old.
-    private final Map<String, Pool.Space> pools = new HashMap<>();
-
-    /// @param zeroLost whether the operator accepts zeroes in place of lost blocks
+    
+/// @param zeroLost whether the operator accepts zeroes in place of lost blocks
     RevertCheck(SnapshotHost host, ClusterView view, boolean zeroLost) {
         this.host = host;
         this.view = view;
         this.zeroLost = zeroLost;
     }
 
-    /// Checks the revert of one more volume.
-    void add(Snapshot snapshot) throws IOException, InterruptedException {
+    /// Checks the revert of some volumes together, and announces its writes.
+void require(List<Snapshot> group) throws IOException, InterruptedException {
+Map<VolumeRecord, Long> written = new LinkedHashMap<>();
+for (Snapshot snapshot : group) {
+written.put(new SnapshotIndex(view.catalog()).requireVolume(snapshot), dataBytes(snapshot));
+}
+SpaceCheck space = SpaceCheck.of(host.local(), it -> written.keySet().stream().anyMatch(volume -> inSync(volume).contains(it)));
+for (Map.Entry<VolumeRecord, Long> volume : written.entrySet()) {
+for (String member : inSync(volume.getKey())) {
+space.require(member, volume.getKey(), SpaceCheck.Kind.REVERT, volume.getValue(), REMEDY);
+}
+}
+space.announce();
+}
+
+private Set<String> inSync(VolumeRecord volume) {
+return view.membership(volume).map(Membership::inSync).orElse(Set.of());
+}
+
+/// Returns what the revert to a snapshot allocates on each member, and rejects lost blocks.
+private long dataBytes(Snapshot snapshot) throws IOException, InterruptedException {
         VolumeRecord volume = new SnapshotIndex(view.catalog()).requireVolume(snapshot);
         Copies copies = host.copies(view, volume);
         Collection<RevertNeeds> needs = ask(volume, snapshot, copies.holders(snapshot));
@@ -48,17 +62,10 @@ final class RevertCheck {
                             .formatted(Sizes.human(lostBytes), snapshot.fullName()));
         }
         // Every member receives the writes of the primary, which may change.
-        long bytes = needs.stream().mapToLong(RevertNeeds::spaceBytes).max().orElse(0);
-        for (Map.Entry<String, HostReport> report : copies.reports().entrySet()) {
-            if (view.membership(volume)
-                    .filter(it -> it.inSync().contains(report.getKey()))
-                    .isPresent()) {
-                reserve(report.getKey(), report.getValue(), bytes + bytes / OVERHEAD_FRACTION);
-            }
-        }
-    }
+        return needs.stream().mapToLong(RevertNeeds::spaceBytes).max().orElse(0);
+}
 
-    /// Asks the holders of a snapshot, except those of an earlier release. They read their copies until one proves
+/// Asks the holders of a snapshot, except those of an earlier release. They read their copies until one proves
     /// intact, which can replace the others during the revert.
     private List<RevertNeeds> ask(VolumeRecord volume, Snapshot snapshot, List<String> holders)
             throws IOException, InterruptedException {
@@ -69,9 +76,7 @@ final class RevertCheck {
                 if (Feature.SNAPSHOT_CONTROL.isOn(view, holder)) {
                     SnapshotCalls.RevertQuery query =
                             new SnapshotCalls.RevertQuery(volume.selector(), snapshot.id(), needs.isEmpty());
-                    SnapshotCalls.RevertRoom room = host.call(holder, SnapshotCalls.REVERT_NEEDS, query);
-                    needs.add(room.needs());
-                    pools.put(holder, room.pool());
+                    needs.add(host.call(holder, SnapshotCalls.REVERT_NEEDS, query).needs());
                 }
             } catch (IOException e) {
                 failures.add(" (%s: %s)".formatted(holder, e.getMessage()));
@@ -84,14 +89,5 @@ final class RevertCheck {
         return needs;
     }
 
-    private void reserve(String member, HostReport report, long bytes) throws IOException {
-        Pool.Space pool = pools.getOrDefault(member, new Pool.Space(report.totalBytes(), report.freeBytes()));
-        long room = Math.max(0, pool.freeBytes() - pool.reserveBytes());
-        long needed = neededBytes.merge(member, bytes, Long::sum);
-        if (pool.totalBytes() > 0 && needed > room) {
-            throw new IOException(
-                    "it needs %s of space on %s, whose pool has %s above its reserve; add space, or delete the newer snapshots, which keep the data that the revert replaces"
-                            .formatted(Sizes.human(needed), member, Sizes.human(room)));
-        }
-    }
+    
 }

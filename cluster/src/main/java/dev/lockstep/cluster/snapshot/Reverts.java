@@ -133,7 +133,7 @@ final class Reverts implements AutoCloseable {
                 }
             }
             requireNoClients(view, snapshot);
-            new RevertCheck(host, view, zeroLost).add(snapshot);
+            new RevertCheck(host, view, zeroLost).require(List.of(snapshot));
             if (guest.isPresent()) {
                 guests.stored().requireNoLocalDisks(view, guest.get());
                 wanted.require();
@@ -260,11 +260,10 @@ final class Reverts implements AutoCloseable {
             throws IOException, InterruptedException {
         ClusterView before = host.store().refresh();
         requireRestorable(before, Objects.requireNonNull(group.guest()));
-        RevertCheck check = new RevertCheck(host, before, zeroLost);
         for (Snapshot snapshot : group.volumes()) {
             requireNoClients(before, snapshot);
-            check.add(snapshot);
-        }
+}
+new RevertCheck(host, before, zeroLost).require(group.volumes());
         Intent intent = new Intent(group.id(), host.name(), Names.randomId());
         running.add(intent.token());
         try {

@@ -32,6 +32,7 @@ import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.snapshot.Clone;
 import dev.lockstep.cluster.snapshot.Copies;
+import dev.lockstep.cluster.snapshot.SnapshotIndex;
 import dev.lockstep.cluster.status.ProblemGroups.Cause;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
@@ -301,7 +302,8 @@ public final class StatusBuilder {
         ProblemKind ofScrub = scrub.status().differingBytes() > 0 ? ProblemKind.DIFFERENCE : ProblemKind.SCRUB_OVERDUE;
         scrub.note().ifPresent(note -> symptoms.add(new Symptom(ofScrub, note)));
         boolean reverting = membership.flatMap(Membership::revertTo).isPresent();
-        IntegrityReport integrity = new IntegrityReport(view, volume, reports);
+        boolean restoring = new SnapshotIndex(view.catalog()).beforeRestore(volume).isPresent();
+IntegrityReport integrity = new IntegrityReport(view, volume, reports);
         Optional<Note> loss = integrity.note();
         loss.ifPresent(note -> symptoms.add(new Symptom(ProblemKind.LOST_BLOCKS, note)));
         VolumeStatus status = new VolumeStatus(
@@ -310,7 +312,7 @@ public final class StatusBuilder {
                 sizeBytes,
                 volume.replicas(),
                 inSync,
-                forClients(scrub.health(health), reverting, loss.isPresent()),
+                forClients(scrub.health(health), reverting || restoring, loss.isPresent()),
                 primary.map(it -> it.facts().membership().primary()).orElse(null),
                 byHost.values().stream()
                         .mapToInt(HostReport.VolumeReport::clients)
@@ -340,10 +342,10 @@ public final class StatusBuilder {
         return new Examined(status, symptoms);
     }
 
-    /// Returns the health that clients experience, given that of the replicas. A volume rejects them during a revert.
+    /// Returns the health that clients experience, given that of the replicas.
     private static VolumeStatus.Health forClients(
-            VolumeStatus.Health replicas, boolean reverting, boolean hasLostBlocks) {
-        if (reverting) {
+            VolumeStatus.Health replicas, boolean refusesClients, boolean hasLostBlocks) {
+if (refusesClients) {
             return VolumeStatus.Health.UNAVAILABLE;
         }
         return hasLostBlocks && replicas == VolumeStatus.Health.HEALTHY ? VolumeStatus.Health.DEGRADED : replicas;

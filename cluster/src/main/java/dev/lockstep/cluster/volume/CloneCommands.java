@@ -134,7 +134,7 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                 .or(() -> new SnapshotIndex(host.view().catalog())
                         .volumeOf(source)
                         .map(VolumeRecord::replicas));
-        String id = creation.begin(name, sizeBytes, count.orElse(null), source, null);
+        String id = creation.begin(name, sizeBytes, count.orElse(null), source, null, clones.dataBytes(source));
         boolean attached = false;
         try {
             attach(host.view().volume(name));

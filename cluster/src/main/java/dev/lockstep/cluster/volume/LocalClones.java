@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.backup.Delta;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -51,7 +52,14 @@ public final class LocalClones implements AutoCloseable {
         return overlay;
     }
 
-    Optional<LocalClone> find(String volume) {
+    /// Returns how much each replica of a clone copies from its snapshot.
+long dataBytes(Snapshot source) throws IOException {
+try (BlockDevice snapshot = snapshots.apply(source)) {
+return Delta.allocatedBytes(snapshot, 0);
+}
+}
+
+Optional<LocalClone> find(String volume) {
         return Optional.ofNullable(running.get(volume));
     }
 

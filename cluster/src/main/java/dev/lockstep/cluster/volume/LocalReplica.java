@@ -5,6 +5,7 @@ import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ReplicaSpace;
+import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
@@ -170,7 +171,7 @@ final class LocalReplica {
                 : null;
         if (found.isPresent() || volume.hosts().contains(host.name())) {
             if (found.isEmpty()) {
-                ReplicaSpace.requireRoom(host, host.view(), volume, host.name());
+                SpaceCheck.requireReplica(host, host.view(), volume, host.name()).announce();
             }
             Pool.Replica files = found.isPresent() ? found.get() : host.pool().create(volume);
             // A volume has a limited number of members, and the list must have this host.
@@ -180,7 +181,7 @@ final class LocalReplica {
                     .toList();
             boolean isThin = host.pool().isThin(volume);
             Reserve kept = new Reserve(
-                    () -> host.pool().spaceAt(files.image()),
+                    () -> spaceAt(volume, files.image()),
                     () -> ReplicaSpace.purpose(host.view(), host.name(), volume, nodes.replica(name)));
             reserve = kept;
             nodes.startReplica(new Nodes.Setup(
@@ -190,7 +191,7 @@ final class LocalReplica {
                     files.format(),
                     files.state(),
                     clones.open(volume, files, kept::guard),
-                    kept.guardSnapshots(() -> host.pool().spaceAt(files.state())),
+                    kept.guardSnapshots(() -> spaceAt(volume, files.state())),
                     disk -> isThin ? kept.guard(disk) : disk,
                     host.config().heartbeatTimeout()));
             clones.find(name).ifPresent(LocalClone::start);
@@ -200,7 +201,11 @@ final class LocalReplica {
         failure = null;
     }
 
-    private void check(VolumeRecord volume) throws IOException, InterruptedException {
+    private Pool.Space spaceAt(VolumeRecord volume, Path file) {
+return host.pool().expectedWrites().available(volume, host.pool().spaceAt(file));
+}
+
+private void check(VolumeRecord volume) throws IOException, InterruptedException {
         MemberNode node = nodes.replica(name)
                 .orElseThrow(() -> new IOException(nodes.failure(name).orElse("it has stopped")));
         clones.check(volume);

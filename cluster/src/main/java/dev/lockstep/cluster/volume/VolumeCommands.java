@@ -18,11 +18,12 @@ import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.FirmwareKind;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.host.ReplicaSpace;
+import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.Clone;
+import dev.lockstep.cluster.snapshot.SnapshotIndex;
 import dev.lockstep.cluster.status.DeletionRule;
 import dev.lockstep.cluster.status.VolumeObserver;
 import dev.lockstep.control.command.Command;
@@ -31,6 +32,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.TreeSet;
 import java.util.function.Predicate;
@@ -93,7 +95,7 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
             throw new IOException("a read-only volume needs content; pass `import`");
         }
         String id = creation.begin(
-                request.name(), request.size(), replicas == null ? null : count(replicas), null, request.sha256());
+                request.name(), request.size(), replicas == null ? null : count(replicas), null, request.sha256(), Objects.requireNonNullElse(request.data(), 0L));
         if (!request.importing()) {
             creation.end(request.name(), id);
         } else if (caller != null) {
@@ -134,9 +136,10 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
     }
 
     private void resize(Resize request) throws IOException, InterruptedException {
-        ClusterView _ = host.store().refresh();
-        VolumeStatus before = observer.awaitFailover(request.name());
-        if (before.health() == VolumeStatus.Health.UNAVAILABLE) {
+        // A restore grows its volume while that is unavailable to other clients.
+boolean isRestored = new SnapshotIndex(host.store().refresh().catalog()).refusal(request.name()).isPresent();
+VolumeStatus before = observer.awaitFailover(request.name());
+        if (isRestored ? before.primary() == null : before.health() == VolumeStatus.Health.UNAVAILABLE) {
             throw new IOException("it is unavailable; see `lockstep volume status`");
         }
         amend(request.name(), (view, volume) -> {
@@ -279,7 +282,7 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
         if (obstacle.isPresent()) {
             throw new IOException(obstacle.get() + "; choose another host");
         }
-        ReplicaSpace.requireRoom(host, view, volume, to);
+        var _ = SpaceCheck.requireReplica(host, view, volume, to);
         return placement.move(volume, request.from(), to);
     }
 

@@ -10,6 +10,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
@@ -24,6 +25,7 @@ import java.util.Optional;
 import java.util.SequencedMap;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.BiFunction;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
@@ -59,8 +61,9 @@ public final class VolumeCreation implements AutoCloseable {
     /// @param replicas null for the default
     /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
     /// @param sha256 see [VolumeRecord#sha256]
-    String begin(
-            String name, long sizeBytes, @Nullable Integer replicas, @Nullable Snapshot source, @Nullable String sha256)
+    /// @param dataBytes how much is about to be copied into it
+String begin(
+            String name, long sizeBytes, @Nullable Integer replicas, @Nullable Snapshot source, @Nullable String sha256, long dataBytes)
             throws IOException, InterruptedException {
         // A host that is down delays the command only if the others may be too few.
         int wanted = replicas != null ? replicas : VolumeRecord.REPLICAS_DEFAULT;
@@ -69,12 +72,13 @@ public final class VolumeCreation implements AutoCloseable {
             // A host that has just died keeps its lease for a few seconds.
             Map<String, HostReport> reports =
                     host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(name));
-            try {
-                return begin(
-                        name,
-                        true,
-                        (view, id) -> place(
-                                HostReport.confirm(view, reports), name, id, sizeBytes, replicas, source, sha256));
+            SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it));
+try {
+String created = begin(name, true, (view, id) -> place(HostReport.confirm(view, reports), name, id, sizeBytes, replicas, source, sha256,
+(member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
+host.view().catalog().volume(name, created).ifPresent(volume -> volume.hosts().forEach(it -> space.add(it, volume, SpaceCheck.Kind.COPY, dataBytes)));
+space.announce();
+return created;
             } catch (HostLostException e) {
                 if (attempt == ATTEMPTS) {
                     throw e;
@@ -90,8 +94,7 @@ public final class VolumeCreation implements AutoCloseable {
             long sizeBytes,
             @Nullable Integer replicas,
             @Nullable Snapshot source,
-            @Nullable String sha256)
-            throws IOException {
+            @Nullable String sha256, BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom) throws IOException {
         if (sha256 != null) {
             Feature.READ_ONLY_VOLUMES.require(view);
         }
@@ -99,6 +102,7 @@ public final class VolumeCreation implements AutoCloseable {
                 ? replicas
                 : VolumeRecord.defaultReplicas(view.catalog().presentHosts().size());
         Placement placement = new Placement(view);
+placement.avoid(lackOfRoom);
         VolumeRecord volume = placement.fill(new VolumeRecord(
                 name,
                 id,

@@ -3,7 +3,7 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.host.ReplicaSpace;
+import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Planner;
 import dev.lockstep.cluster.plan.WriterWatch;
@@ -89,7 +89,7 @@ final class WriterFollowing {
                 && !Planner.attract(view, host.name(), volume).changes().isEmpty()) {
             guestSince = OptionalLong.empty();
             try {
-                ReplicaSpace.requireRoom(host, view, volume, host.name());
+                var _ = SpaceCheck.requireReplica(host, view, volume, host.name());
                 ClusterView after = host.store().update(latest -> Planner.attract(latest, host.name(), volume));
                 after.catalog()
                         .current(volume)

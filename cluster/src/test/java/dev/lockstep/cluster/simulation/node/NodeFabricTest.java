@@ -17,6 +17,7 @@ import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.simulation.SimulatedFiles;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.FailoverTo;
@@ -59,8 +60,10 @@ final class NodeFabricTest {
     private List<String> simulate(long seed, History history) {
         List<String> trace = new ArrayList<>();
         try {
-            Simulator.run(
-                    seed, trace::add, () -> history.run(new World(Files.createTempDirectory(directory, "pools"))));
+            Simulator.run(seed, trace::add, () -> {
+var _ = SimulatedFiles.install();
+history.run(new World(Files.createTempDirectory(directory, "pools")));
+});
         } catch (AssertionError e) {
             throw new AssertionError(e.getMessage() + "\n" + String.join("\n", trace), e);
         }

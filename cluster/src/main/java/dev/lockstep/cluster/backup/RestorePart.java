@@ -1,0 +1,16 @@
+package dev.lockstep.cluster.backup;
+
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.cluster.VolumeStatus;
+import org.jspecify.annotations.Nullable;
+
+/// One disk of a backup, and the volume that receives it.
+///
+/// @param existing null if the volume is new
+record RestorePart(Manifest.Disk disk, String volume, @Nullable VolumeStatus existing) {
+    private static final int SECTOR_BYTES = 512;
+
+    long sizeBytes() {
+        return Math.ceilDiv(disk.sizeBytes(), SECTOR_BYTES) * SECTOR_BYTES;
+    }
+}

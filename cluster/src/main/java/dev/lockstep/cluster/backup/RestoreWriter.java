@@ -1,0 +1,188 @@
+package dev.lockstep.cluster.backup;
+
+import dev.lockstep.backup.Delta;
+import dev.lockstep.backup.Manifest;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.backup.Restorer;
+import dev.lockstep.backup.Verifier;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Closer;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.VolumeCalls.Demand;
+import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.call.Network;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.procedure.SpaceEstimate;
+import dev.lockstep.colo.volume.ClientServer;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.function.Consumer;
+
+/// Plans the space of a restore, and writes its volumes. Not thread-safe.
+final class RestoreWriter {
+    interface Creation {
+        /// Creates a volume, and returns its name.
+        String run(int replicas) throws IOException, InterruptedException;
+    }
+
+    private final ClusterClient client;
+    private final Network network;
+    private final Repository repository;
+    private final SettingsRestore settings;
+    private final Consumer<String> progress;
+
+    /// The data and the replicas of each planned volume, by name.
+    private final Map<String, Demand> placed = new HashMap<>();
+
+    private final Map<String, Delta> deltas = new HashMap<>();
+    private boolean hasOverwritten;
+
+    RestoreWriter(Network network, Repository repository, SettingsRestore settings) {
+        this.network = network;
+        this.repository = repository;
+        this.settings = settings;
+        client = settings.client();
+        progress = settings.progress();
+    }
+
+    /// Finds what has to be written, and throws unless all of it fits. For an existing volume, the backup must be
+    /// verified and the volume reserved.
+    void plan(List<RestorePart> parts) throws IOException, InterruptedException {
+        SpaceEstimate space = new SpaceEstimate();
+        Optional<VolumeCalls.SpacePlan> plan;
+        try (Closer resources = new Closer()) {
+            for (RestorePart part : parts) {
+                Gate source = open(part.disk(), resources);
+                if (part.existing() == null) {
+                    space.add(part.volume(), source, part.sizeBytes(), replicas(part));
+                } else {
+                    space.add(new Demand(part.volume(), compare(part, source), 0, 0));
+                }
+            }
+            plan = space.check(client, true, progress);
+        }
+        plan.ifPresent(it -> it.warnings().forEach(warning -> progress.accept("warning: " + warning)));
+        long available = settings.cluster().hosts().stream().filter(it -> it.online() && it.mode() == HostRecord.Mode.ACTIVE).count();
+        for (RestorePart part : parts) {
+            String name = part.volume();
+            int replicas = plan.map(it -> it.replicas().get(name)).orElse(Math.clamp(available, 1, replicas(part)));
+            placed.put(name, new Demand(name, space.demand(name).data(), part.sizeBytes(), replicas));
+        }
+    }
+
+    private Gate open(Manifest.Disk disk, Closer resources) throws IOException, InterruptedException {
+        String operation = "restore " + disk.name();
+        new Verifier(repository, Verifier.Depth.LENGTH).require(disk.file(), operation);
+        try {
+            return repository.openDisk(disk, resources);
+        } catch (BlockException e) {
+            new Verifier(repository, Verifier.Depth.CHECKSUM).require(disk.file(), operation);
+            throw e;
+        }
+    }
+
+    /// Returns how much of an existing volume has to be overwritten.
+    private long compare(RestorePart part, Gate source) throws IOException {
+        progress.accept("comparing %s with the backup".formatted(part.volume()));
+        try (BlockDevice volume = connect(part)) {
+            Gate target = new Gate(volume);
+            if (Objects.requireNonNull(part.existing()).scrub().differingBytes() > 0) {
+                // A read shows only one of the replicas.
+                deltas.put(part.volume(), Delta.all(source));
+                return Math.min(Math.max(source.size(), target.size()), Delta.allocatedBytes(source, 0) + Delta.allocatedBytes(target, 0));
+            }
+            Delta delta = Delta.between(source, target);
+            deltas.put(part.volume(), delta);
+            return delta.bytes() + Delta.allocatedBytes(target, source.size());
+        }
+    }
+
+    private BlockDevice connect(RestorePart part) throws IOException {
+        return network.open(RemoteOptions.of(Objects.requireNonNull(part.existing()).exportWith(ClientServer.RESERVED)));
+    }
+
+    private int savedReplicas(RestorePart part) {
+        return settings.contents().replicas().getOrDefault(part.disk().name(), 0);
+    }
+
+    private int replicas(RestorePart part) {
+        int hosts = settings.cluster().hosts().size();
+        return Math.min(hosts, savedReplicas(part) > 0 ? savedReplicas(part) : VolumeRecord.defaultReplicas(hosts));
+    }
+
+    /// Writes planned volumes, the new ones first. Those are deleted if anything fails or this process ends.
+    void write(List<RestorePart> parts) throws IOException, InterruptedException {
+        RestorePart fresh = parts.stream().filter(it -> it.existing() == null).findFirst().orElse(null);
+        if (fresh == null) {
+            overwrite(parts);
+            return;
+        }
+        String _ = create(fresh, _ -> client.create(demand(fresh), null, export -> {
+            fill(fresh, export);
+            write(parts.stream().filter(it -> !it.equals(fresh)).toList());
+        }).name());
+        // The limits would have slowed the restore.
+        settings.setLimits(fresh.disk(), fresh.volume());
+    }
+
+    private Demand demand(RestorePart part) {
+        return Objects.requireNonNull(placed.get(part.volume()));
+    }
+
+    /// Creates a planned volume with as many of its replicas as the cluster can take, and returns its name.
+    String create(RestorePart part, Creation creation) throws IOException, InterruptedException {
+        if (replicas(part) < savedReplicas(part)) {
+            progress.accept("%s gets %d replicas instead of %d, because the cluster has no more hosts".formatted(part.volume(), replicas(part), savedReplicas(part)));
+        }
+        int count = (int) demand(part).replicas();
+        String name = creation.run(count);
+        settings.setReplicas(name, count, replicas(part));
+        return name;
+    }
+
+    /// Copies a disk to the export of its new volume.
+    void fill(RestorePart part, NbdUri export) throws IOException, InterruptedException {
+        progress.accept("restoring " + part.volume());
+        try (BlockDevice volume = network.open(RemoteOptions.of(export))) {
+            Restorer.restore(repository, part.disk(), volume, false);
+        }
+    }
+
+    private void overwrite(List<RestorePart> parts) throws IOException, InterruptedException {
+        for (RestorePart part : parts) {
+            if (Objects.requireNonNull(part.existing()).sizeBytes() < part.sizeBytes()) {
+                VolumeStatus _ = client.resize(part.volume(), part.sizeBytes());
+            }
+        }
+        for (RestorePart part : parts) {
+            progress.accept("restoring %s, of which %s differ".formatted(part.volume(), Sizes.human(demand(part).data())));
+            try (Closer resources = new Closer()) {
+                Gate source = repository.openDisk(part.disk(), resources);
+                Gate volume = new Gate(resources.add(connect(part)));
+                hasOverwritten = true;
+                Objects.requireNonNull(deltas.get(part.volume())).write(source, volume);
+                if (volume.size() > source.size()) {
+                    volume.zero(source.size(), volume.size() - source.size(), WriteFlag.UNMAP);
+                }
+                volume.flush();
+            }
+        }
+    }
+
+    /// Whether the data of an existing volume may have changed.
+    boolean hasOverwritten() {
+        return hasOverwritten;
+    }
+}
