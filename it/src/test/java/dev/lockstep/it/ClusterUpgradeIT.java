@@ -46,7 +46,7 @@ class ClusterUpgradeIT {
     private static final Duration TIMEOUT = Duration.ofMinutes(2);
     private static final Path CURRENT = Lockstep.ROOT.resolve("lockstep");
     private static final int SIZE = 4 << 20;
-    private static final int FORMAT = 3;
+    private static final int FORMAT = 4;
 
     @TempDir
     Path directory;
