@@ -50,6 +50,7 @@ public final class Pruner {
     private final Consumer<String> report;
     private final Set<Manifest.Backup> kept = new HashSet<>();
     private final List<String> problems = new ArrayList<>();
+    private boolean postponed;
 
     public Pruner(Repository repository, Consumer<String> report) {
         this(repository, _ -> true, report);
@@ -85,6 +86,7 @@ public final class Pruner {
             removeUnneeded();
             for (Merge merge : merges()) {
                 if (repository.storage().postponesMerges()) {
+                    postponed = true;
                     report.accept("another command is reading the repository, so the next prune shortens the chains");
                     break;
                 }
@@ -113,6 +115,11 @@ public final class Pruner {
                     .formatted(deferred));
         }
         finish("kept %s of %s backups".formatted(repository.manifest().backups().size(), before));
+    }
+
+    /// Returns whether a reader has kept [#prune] from merging or deleting images.
+    public boolean isPostponed() {
+        return postponed || !repository.manifest().garbage().isEmpty();
     }
 
     private void finish(String summary) throws IOException {

@@ -49,6 +49,9 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
     /// The cluster size of a backup's images.
     private static final int CLUSTER_BYTES = 64 << 10;
 
+    /// How many runs in a row must be unable to prune before that needs attention.
+    private static final int POSTPONED_PRUNES_REPORTED = 3;
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     @Override
@@ -57,8 +60,8 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
         Destination destination = destinations.of(run.schedule());
         BackupHealth before = run.health();
         Result result = backUp(run, destination, before, log);
-        Optional<String> unpruned = result.needsEarlier()
-                ? Optional.of("no backup is pruned until then, because an earlier one has that image")
+        Pruning pruning = result.needsEarlier()
+                ? new Pruning("no backup is pruned until then, because an earlier one has that image", 0)
                 : prune(run, destination, log);
         if (run.health().damage().backups().contains(result.id())) {
             // The new backup builds on a damaged image. The alert outlasts this run, so that the operator sees it.
@@ -66,9 +69,22 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                     backUp(run, destination, before.withFullRequest(run.health().fullRequest()), log);
         }
         String warning =
-                Stream.concat(result.losses().stream(), unpruned.stream()).collect(Collectors.joining("; "));
-        run.update(it -> it.withWarning(warning.isEmpty() ? null : warning));
+                Stream.concat(result.losses().stream(), Stream.ofNullable(pruning.warning())).collect(Collectors.joining("; "));
+        run.update(it -> it.withWarning(warning.isEmpty() ? null : warning, pruning.postponed()));
         return result.time();
+    }
+
+    /// What a prune has left undone.
+    ///
+    /// @param postponed see [BackupHealth#postponedPrunes]
+    private record Pruning(@Nullable String warning, int postponed) {
+        static final Pruning COMPLETE = new Pruning(null, 0);
+
+        static Pruning postpone(ScheduledRun run) {
+            int count = run.health().postponedPrunes() + 1;
+            return new Pruning(count < POSTPONED_PRUNES_REPORTED ? null :
+                    "the last %d runs could not prune, because a verification or another command was using the repository; end that command, or raise --verify-rate with `lockstep backup schedule set`".formatted(count), count);
+        }
     }
 
     /// A complete backup.
@@ -106,7 +122,7 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             run.update(own::withoutRemoved);
             Optional<Manifest.Backup> last = own.newest();
             String base = last.map(Manifest.Backup::sourceId).orElse(null);
-            deleteSnapshots(subject, base);
+            deleteSnapshots(run, base);
             Optional<Instant> attempt = last.flatMap(backup -> new SnapshotIndex(catalog)
                     .all().stream()
                             .filter(it -> it.id().equals(backup.sourceId()))
@@ -120,20 +136,19 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             String name = "backup-" + Names.randomId().substring(0, 8);
             SnapshotGroup group = snapshots.create(run.schedule(), subject, name, Snapshot.Owner.BACKUP);
             try {
-                Manifest.Backup backup = write(run.schedule(), group, full ? null : base, repository, log);
+                Manifest.Backup backup = write(run, group, full ? null : base, repository, log);
                 base = group.id();
                 log.accept("backup %d is complete".formatted(backup.id()));
                 run.update(it -> it.backedUp(backup.instant().toEpochMilli(), before));
                 return describe(repository.manifest(), backup, Time.now());
             } finally {
-                deleteSnapshots(subject, base);
+                deleteSnapshots(run, base);
             }
         }
     }
 
-    /// Applies the retention, and returns a warning if that has failed. It never fails the run, whose backup is
-    /// complete.
-    private Optional<String> prune(ScheduledRun run, Destination destination, Consumer<String> log)
+    /// Applies the retention. It never fails the run, whose backup is complete.
+    private Pruning prune(ScheduledRun run, Destination destination, Consumer<String> log)
             throws InterruptedException {
         Catalog catalog = host.store().view().catalog();
         try (Repository repository = destination.open(run.subject(), Repository.Access.PRUNE)) {
@@ -143,8 +158,10 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                         OwnBackups.of(repository.manifest(), catalog, run.subject())
                                 .list(),
                         run.health().damage().backups());
-                new Pruner(repository, retention::manages, log).prune(retention);
+                Pruner pruner = new Pruner(repository, retention::manages, log);
+                pruner.prune(retention);
                 FormerBackups.prune(run, catalog, destination, repository, log);
+                return pruner.isPostponed() ? Pruning.postpone(run) : Pruning.COMPLETE;
             } catch (RepositoryBusyException e) {
                 throw e;
             } catch (IOException e) {
@@ -158,18 +175,20 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             }
         } catch (RepositoryBusyException e) {
             log.accept("pruning is left to the next run: " + e.getMessage());
+            return Pruning.postpone(run);
         } catch (IOException e) {
-            return Optional.of("the last one is complete, but pruning has failed on %s: %s"
-                    .formatted(host.name(), e.getMessage()));
+            return new Pruning("the last one is complete, but pruning has failed on %s: %s"
+                    .formatted(host.name(), e.getMessage()), 0);
         }
-        return Optional.empty();
+        return Pruning.COMPLETE;
     }
 
     private Manifest.Backup write(
-            Schedule schedule, SnapshotGroup group, @Nullable String base, Repository repository, Consumer<String> log)
+            ScheduledRun run, SnapshotGroup group, @Nullable String base, Repository repository, Consumer<String> log)
             throws IOException, InterruptedException {
-        try (SnapshotService.Hold _ = snapshots.hold(group.volumes(), "a backup on " + host.name());
+        try (SnapshotService.Hold hold = snapshots.hold(group.volumes(), "a backup on " + host.name());
                 Closer devices = new Closer()) {
+            run.releaseAtEnd(hold::close);
             SnapshotIndex index = new SnapshotIndex(host.store().view().catalog());
             List<SnapshotBackup.Disk> disks = new ArrayList<>();
             List<VolumeRecord> volumes = new ArrayList<>();
@@ -199,7 +218,7 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                             group.time(),
                             disks,
                             Contents.of(index.catalog(), volumes, group.guest()).toAttachments(),
-                            schedule.settings().containsKey(COMPRESS))
+                            run.schedule().settings().containsKey(COMPRESS))
                     .writeTo(repository, log::accept);
         }
     }
@@ -226,9 +245,14 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
     }
 
     /// Deletes the backups' snapshots of a volume or a guest, except one. A failure leaves them to the next run.
-    private void deleteSnapshots(Target subject, @Nullable String keptId) throws InterruptedException {
+    private void deleteSnapshots(ScheduledRun run, @Nullable String keptId) throws InterruptedException {
+        Target subject = run.subject();
         try {
             ClusterView view = host.store().refresh();
+            if (!run.isCurrent(view)) {
+                // The snapshot of its successor is the base of the next increment.
+                return;
+            }
             snapshots.delete(unpinned(view).stream()
                     .filter(it -> subjectOf(it).equals(subject) && !it.id().equals(keptId))
                     .toList());

@@ -49,6 +49,7 @@ public final class BackupService implements AutoCloseable {
     private final Scheduler scheduler;
     private final Destinations destinations;
     private final PresenceCheck presence;
+    private final LocationWatch watch;
     private final Loop loop = new Loop("backups", this::tidy);
 
     /// @param secrets the directory for the schedules' keys and credentials
@@ -57,9 +58,10 @@ public final class BackupService implements AutoCloseable {
         this.snapshots = snapshots;
         this.scheduler = scheduler;
         destinations = new Destinations(host, secrets);
-        scheduler.register(Schedule.BACKUP, PARALLEL_RUNS, new BackupJob(host, snapshots, destinations));
-        scheduler.register(Schedule.VERIFICATION, 1, new VerificationJob(host, snapshots, destinations));
-        presence = new PresenceCheck(host, destinations);
+        watch = new LocationWatch(host.name());
+        scheduler.register(Schedule.BACKUP, PARALLEL_RUNS, watch.guard(new BackupJob(host, snapshots, destinations)));
+        scheduler.register(Schedule.VERIFICATION, 1, watch.guard(new VerificationJob(host, snapshots, destinations)));
+        presence = new PresenceCheck(host, destinations, watch);
     }
 
     public void start() {
@@ -108,6 +110,7 @@ public final class BackupService implements AutoCloseable {
         }
         var _ = destination.encryptionKey();
         Location root = destination.root();
+        watch.requireResponse(destination.repo());
         Prepare prepare;
         try {
             prepare = new Prepare(id, request.destination(), identify(root, Repository.Access.CREATE));
@@ -194,6 +197,7 @@ public final class BackupService implements AutoCloseable {
 
     private void prepare(Prepare request) throws IOException, InterruptedException {
         Destination destination = parse(request.destination());
+        watch.requireResponse(destination.repo());
         if (!identify(destination.root(), Repository.Access.WRITE).equals(request.repository())) {
             throw new IOException("%s is another repository there".formatted(destination.repo()));
         }

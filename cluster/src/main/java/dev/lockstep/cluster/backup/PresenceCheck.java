@@ -29,21 +29,29 @@ final class PresenceCheck {
 
     private final SnapshotHost host;
     private final Destinations destinations;
+    private final LocationWatch watch;
 
     /// The last pass of each schedule. A location that hangs delays no other.
     private final Map<Schedule, Pass> passes = new HashMap<>();
 
-    PresenceCheck(SnapshotHost host, Destinations destinations) {
+    PresenceCheck(SnapshotHost host, Destinations destinations, LocationWatch watch) {
+        this.watch = watch;
         this.host = host;
         this.destinations = destinations;
     }
 
-    /// Starts the checks that are due, without waiting.
-    void start(List<ScheduledRun> completed) {
+    /// Starts the checks that are due, and reports the locations that hang. It does not wait for a repository.
+    void start(List<ScheduledRun> completed) throws IOException, InterruptedException {
         passes.values().removeIf(it -> it.task().isDone() && it.next().hasPassed());
         for (Schedule schedule :
                 completed.stream().map(ScheduledRun::schedule).distinct().toList()) {
-            boolean isS3 = Location.isS3(schedule.settings().getOrDefault(Schedule.REPO, ""));
+            boolean isS3 = Location.isS3(schedule.location());
+            String silence = watch.silence(schedule.location()).orElse(null);
+            for (ScheduledRun run : completed) {
+                if (silence != null && run.schedule().equals(schedule) && run.health().absence() == null) {
+                    run.update(it -> it.found(it.goodMs(), silence));
+                }
+            }
             passes.computeIfAbsent(
                     schedule,
                     _ -> new Pass(
@@ -77,7 +85,7 @@ final class PresenceCheck {
             Set<Integer> unusable = new HashSet<>(damaged);
             String absence = own.list().isEmpty() || own.newestMsExcept(Set.of()) < health.newestMs()
                     ? "the last one is no longer in "
-                            + run.schedule().settings().get(Schedule.REPO)
+                            + run.schedule().location()
                     : null;
             for (Manifest.Backup backup : own.list().reversed()) {
                 if (!damaged.contains(backup.id())) {

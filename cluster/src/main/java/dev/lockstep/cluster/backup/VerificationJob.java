@@ -47,7 +47,7 @@ record VerificationJob(SnapshotHost host, SnapshotService snapshots, Destination
             List<String> differing;
             try {
                 // This comes first, because the next backup deletes the snapshot.
-                differing = compare(repository, newest);
+                differing = compare(run, repository, newest);
             } catch (IOException e) {
                 if (own.assess(run, verifier, List.of()).contains(newest.id())) {
                     return Time.now();
@@ -70,14 +70,15 @@ record VerificationJob(SnapshotHost host, SnapshotService snapshots, Destination
     }
 
     /// Returns the images of a backup that differ from its snapshots. A snapshot that has been deleted is left out.
-    private List<String> compare(Repository repository, Manifest.Backup backup)
+    private List<String> compare(ScheduledRun run, Repository repository, Manifest.Backup backup)
             throws IOException, InterruptedException {
         Contents _ = Contents.of(repository.attachments(backup));
         List<String> differing = new ArrayList<>();
         List<Snapshot> sources = sources(backup);
         try (Closer resources = new Closer();
-                SnapshotService.Hold _ =
+                SnapshotService.Hold hold =
                         snapshots.holdWeakly(sources, "the verification of a backup on " + host.name())) {
+            run.releaseAtEnd(hold::close);
             for (Snapshot source : sources) {
                 for (Manifest.Disk disk : backup.disks()) {
                     if (disk.history().equals(source.volumeId())
@@ -93,7 +94,7 @@ record VerificationJob(SnapshotHost host, SnapshotService snapshots, Destination
             if (sources(backup).size() >= sources.size()) {
                 throw e;
             }
-            return compare(repository, backup);
+            return compare(run, repository, backup);
         }
         return differing;
     }

@@ -13,6 +13,7 @@ import org.jspecify.annotations.Nullable;
 /// @param verifiedMs the newest backup that has passed a verification
 /// @param absence why the last backup cannot be found; null if it can
 /// @param warning what the last run has left undone although it wrote a backup; null if there is nothing
+/// @param postponedPrunes how many runs in a row could not prune, because another command used the repository
 /// @param fullRequest a random value while the next backup must be full, and otherwise null
 ///
 /// @hidden
@@ -22,10 +23,11 @@ public record BackupHealth(
         long verifiedMs,
         @Nullable String absence,
         @Nullable String warning,
+        int postponedPrunes,
         @Nullable String fullRequest,
         Damage damage) {
     static final BackupHealth UNKNOWN =
-            new BackupHealth(0, 0, 0, null, null, null, new Damage(null, List.of(), List.of()));
+            new BackupHealth(0, 0, 0, null, null, 0, null, new Damage(null, List.of(), List.of()));
 
     /// The damage in a repository.
     ///
@@ -51,9 +53,7 @@ public record BackupHealth(
                 timeMs,
                 timeMs,
                 presentVerifiedMs(),
-                null,
-                warning,
-                Objects.equals(fullRequest, before.fullRequest) ? null : fullRequest,
+                null, warning, postponedPrunes, Objects.equals(fullRequest, before.fullRequest) ? null : fullRequest,
                 Objects.equals(damage.alert, before.damage.alert)
                         ? new Damage(null, damage.backups, damage.differing)
                         : damage);
@@ -61,23 +61,23 @@ public record BackupHealth(
 
     /// Returns the state after a look at the repository.
     public BackupHealth found(long nextGoodMs, @Nullable String nextAbsence) {
-        return new BackupHealth(newestMs, nextGoodMs, verifiedMs, nextAbsence, warning, fullRequest, damage);
+        return new BackupHealth(newestMs, nextGoodMs, verifiedMs, nextAbsence, warning, postponedPrunes, fullRequest, damage);
     }
 
     public BackupHealth withVerified(long timeMs) {
-        return new BackupHealth(newestMs, goodMs, timeMs, absence, warning, fullRequest, damage);
+        return new BackupHealth(newestMs, goodMs, timeMs, absence, warning, postponedPrunes, fullRequest, damage);
     }
 
-    public BackupHealth withWarning(@Nullable String next) {
-        return new BackupHealth(newestMs, goodMs, verifiedMs, absence, next, fullRequest, damage);
+    public BackupHealth withWarning(@Nullable String next, int postponed) {
+        return new BackupHealth(newestMs, goodMs, verifiedMs, absence, next, postponed, fullRequest, damage);
     }
 
     public BackupHealth withFullRequest(@Nullable String next) {
-        return new BackupHealth(newestMs, goodMs, verifiedMs, absence, warning, next, damage);
+        return new BackupHealth(newestMs, goodMs, verifiedMs, absence, warning, postponedPrunes, next, damage);
     }
 
     public BackupHealth withDamage(Damage next) {
-        return new BackupHealth(newestMs, goodMs, verifiedMs, absence, warning, fullRequest, next);
+        return new BackupHealth(newestMs, goodMs, verifiedMs, absence, warning, postponedPrunes, fullRequest, next);
     }
 
     /// Whether the last successful run may have left no usable backup.

@@ -6,7 +6,7 @@ import org.jspecify.annotations.Nullable;
 /// The runs of one kind on one volume or guest. Times are in milliseconds since the epoch, and 0 for never.
 ///
 /// @param subjectId the volume's ID or the guest's UUID. The record does not apply to another with the same name
-/// @param firstMs when the first run began
+/// @param firstMs when the first run became due or began
 /// @param claim the run that is under way or was interrupted; null if there is none
 /// @param successMs when the last successful run began
 /// @param errorMs when the last failed run ended
@@ -14,6 +14,7 @@ import org.jspecify.annotations.Nullable;
 /// @param failures the failed runs since the last success
 /// @param requests how many runs have been requested out of turn and have not ended
 /// @param attemptMs when the first of the runs since the last success began
+/// @param endMs when the last run ended; hosts of format 3 do not update it
 /// @param health null unless these are backups; hosts of format 2 store none
 record RunRecord(
         String subjectId,
@@ -25,6 +26,7 @@ record RunRecord(
         int failures,
         int requests,
         long attemptMs,
+        long endMs,
         @Nullable BackupHealth health) {
     private static final long RETRY_MIN_MS = 2000;
     private static final long RETRY_MAX_MS = 3_600_000;
@@ -32,7 +34,7 @@ record RunRecord(
     private static final int ERROR_CHARS_MAX = 1000;
 
     /// How far another host's clock may be ahead before a stored time counts as wrong.
-    private static final long SKEW_MS = 600_000;
+    static final long SKEW_MS = 600_000;
 
     private static final long OVERDUE_GRACE_MS = 60_000;
 
@@ -50,7 +52,7 @@ record RunRecord(
     }
 
     static RunRecord never(String subjectId) {
-        return new RunRecord(subjectId, 0, null, 0, 0, null, 0, 0, 0, null);
+        return new RunRecord(subjectId, 0, null, 0, 0, null, 0, 0, 0, 0, null);
     }
 
     /// Returns when the next run is due. Failed runs are repeated with a growing delay.
@@ -68,7 +70,10 @@ record RunRecord(
 
     /// Whether two intervals have passed without a success.
     boolean isOverdue(long intervalMs, long nowMs) {
-        long since = successMs > 0 ? successMs : firstMs;
+        return isOverdue(successMs > 0 ? successMs : firstMs, intervalMs, nowMs);
+    }
+
+    static boolean isOverdue(long since, long intervalMs, long nowMs) {
         return since > 0 && nowMs - since > intervalMs + Math.max(intervalMs, OVERDUE_GRACE_MS);
     }
 
@@ -82,7 +87,7 @@ record RunRecord(
                 error,
                 failures,
                 requests,
-                attemptMs > successMs && (claim != null || failures > 0) ? attemptMs : next.startMs(),
+                attemptMs > successMs && (claim != null || failures > 0) ? attemptMs : next.startMs(), endMs,
                 health);
     }
 
@@ -96,25 +101,29 @@ record RunRecord(
     }
 
     RunRecord withHealth(BackupHealth next) {
-        return new RunRecord(subjectId, firstMs, claim, successMs, errorMs, error, failures, requests, attemptMs, next);
+        return new RunRecord(subjectId, firstMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, next);
+    }
+
+    RunRecord dueSince(long nowMs) {
+        return new RunRecord(subjectId, nowMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, health);
     }
 
     RunRecord requested() {
         return new RunRecord(
-                subjectId, firstMs, claim, successMs, errorMs, error, failures, requests + 1, attemptMs, health);
+                subjectId, firstMs, claim, successMs, errorMs, error, failures, requests + 1, attemptMs, endMs, health);
     }
 
     private int laterRequests() {
         return claim == null ? requests : requests - claim.requests();
     }
 
-    RunRecord succeeded(long startMs) {
-        return new RunRecord(subjectId, firstMs, null, startMs, errorMs, error, 0, laterRequests(), 0, health);
+    RunRecord succeeded(long startMs, long nowMs) {
+        return new RunRecord(subjectId, firstMs, null, startMs, errorMs, error, 0, laterRequests(), 0, nowMs, health);
     }
 
     RunRecord failed(long nowMs, String cause) {
         String shown = cause.substring(0, Math.min(cause.length(), ERROR_CHARS_MAX));
         return new RunRecord(
-                subjectId, firstMs, null, successMs, nowMs, shown, failures + 1, laterRequests(), attemptMs, health);
+                subjectId, firstMs, null, successMs, nowMs, shown, failures + 1, laterRequests(), attemptMs, nowMs, health);
     }
 }

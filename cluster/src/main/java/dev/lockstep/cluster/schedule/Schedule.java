@@ -86,6 +86,11 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
         return settings.getOrDefault(GUEST_UUID, subjectId).equals(subjectId);
     }
 
+    /// Returns the location of backups; an empty text for snapshots.
+    public String location() {
+        return settings.getOrDefault(REPO, "");
+    }
+
     /// Returns a numeric setting, or a default if it is absent or invalid.
     public long number(String key, long otherwise) {
         String text = settings.getOrDefault(key, "");

@@ -117,7 +117,7 @@ public final class ScheduleIndex {
         return namedGuest(schedule).map(it -> schedule.boundTo(it.uuid())).orElse(schedule);
     }
 
-    private Optional<Definition> namedGuest(Schedule schedule) {
+    Optional<Definition> namedGuest(Schedule schedule) {
         return Optional.of(schedule.target())
                 .filter(it -> it.type() == Target.Type.GUEST)
                 .map(it -> guests.get(it.name()));
@@ -190,6 +190,10 @@ public final class ScheduleIndex {
             if (runs.firstMs() == 0) {
                 return backups.firstMs() + Math.min(task.intervalMs(), FIRST_VERIFICATION_MS);
             }
+            // Verifications that follow each other directly would keep every run from pruning.
+            if (backups.backups().postponedPrunes() > 0 && backups.failures() == 0 && backups.successMs() < runs.endMs() && runs.endMs() <= nowMs + RunRecord.SKEW_MS) {
+                return Long.MAX_VALUE;
+            }
             if (runs.failures() > 0 && backups.successMs() > runs.errorMs()) {
                 return backups.successMs();
             }
@@ -201,8 +205,7 @@ public final class ScheduleIndex {
     }
 
     /// Whether a backup that is due no later than a verification has yet to end. Beside it, the verification would
-    /// check
-    /// the previous backup, and keep the run from pruning.
+    /// check the previous backup, and keep the run from pruning.
     private boolean awaitsBackup(Assignment verification, long dueMs, long nowMs) {
         RunRecord backups = runs(verification, Schedule.BACKUP);
         return backups.failures() == 0
@@ -211,11 +214,22 @@ public final class ScheduleIndex {
                         .isPresent();
     }
 
+    /// Whether the backups of a task have gone unverified for two intervals, and one backup that they may await.
+    boolean isUnverified(Assignment task, long nowMs) {
+        RunRecord checks = runs(task.verification());
+        long since = checks.successMs() > 0 ? Math.max(checks.successMs(), checks.endMs()) : runs(task).firstMs();
+        return task.schedule().verifySeconds() > 0
+                && runs(task).successMs() > 0
+                && checks.failures() == 0
+                && Feature.BACKUP_CHECKS.obstacle(view).isEmpty()
+                && RunRecord.isOverdue(since + task.intervalMs(), task.verification().intervalMs(), nowMs);
+    }
+
     /// Returns the location of each task by its key; an empty text for snapshots.
     Map<String, String> locations() {
         return tasks().stream()
                 .collect(Collectors.toMap(
-                        Assignment::key, it -> it.schedule().settings().getOrDefault(Schedule.REPO, "")));
+                        Assignment::key, it -> it.schedule().location()));
     }
 
     RunRecord runs(Assignment task) {
@@ -260,91 +274,8 @@ public final class ScheduleIndex {
                 : Optional.of(hosts.get(Math.floorMod(runs(task).failures(), hosts.size())));
     }
 
+
     ScheduleStatus status(Schedule schedule, long nowMs) {
-        List<ScheduleStatus.Runs> runs =
-                tasks(schedule).stream().map(it -> status(it, nowMs)).toList();
-        List<Note> notes = new ArrayList<>();
-        if (runs.isEmpty() && schedule.target().type() != Target.Type.ALL) {
-            notes.add(advice(Action.REMOVE_SCHEDULE, schedule, schedule.target())
-                    .note("%s has a %s schedule, but %s, or remove the schedule"
-                            .formatted(
-                                    schedule.target(),
-                                    schedule.kind(),
-                                    namedGuest(schedule).isPresent()
-                                            ? "that was set for an earlier guest of this name; set it again"
-                                            : "does not exist; add it again")));
-        }
-        runs.stream()
-                .filter(it -> it.overdue() || it.failures() > 0)
-                .forEach(it -> notes.add(Note.of(
-                        "the scheduled %s of %s %s (last success: %s)%s"
-                                .formatted(
-                                        schedule.kind(),
-                                        it.subject(),
-                                        it.overdue() ? "is overdue" : "has failed, and is repeated",
-                                        Objects.requireNonNullElse(it.lastSuccess(), "never"),
-                                        it.failures() > 0 ? ": " + it.lastError() : ""),
-                        // Only backups have a command that runs them out of turn.
-                        schedule.kind().equals(Schedule.BACKUP)
-                                ? List.of(Advice.WAIT, advice(Action.RUN_SCHEDULE, schedule, it.subject()))
-                                : List.of(Advice.WAIT))));
-        if (schedule.kind().equals(Schedule.BACKUP)) {
-            for (Assignment task : tasks(schedule)) {
-                Stream.concat(runs(task).backups().problems(), verificationError(task).stream())
-                        .forEach(it -> notes.add(advice(Action.RUN_SCHEDULE, schedule, task.subject())
-                                .note("the backups of %s: %s".formatted(task.subject(), it))));
-            }
-        }
-        return new ScheduleStatus(schedule, runs, notes);
-    }
-
-    private Optional<String> verificationError(Assignment task) {
-        return Optional.of(runs(task.verification()))
-                .filter(it -> it.failures() > 0)
-                .map(it -> "the verification has failed " + it.error());
-    }
-
-    private ScheduleStatus.Verification verification(Assignment task, long nowMs) {
-        BackupHealth health = runs(task).backups();
-        long verifiedMs = health.presentVerifiedMs();
-        Optional<String> error = health.isImpaired() ? health.problems().findFirst() : verificationError(task);
-        return new ScheduleStatus.Verification(
-                verifiedMs == 0 ? null : format(verifiedMs),
-                ageSeconds(verifiedMs, nowMs),
-                runs(task.verification()).requests() > 0
-                        || claimant(task.verification()).isPresent(),
-                error.isPresent(),
-                error.orElse(null),
-                health.damage().backups());
-    }
-
-    private static @Nullable Long ageSeconds(long epochMs, long nowMs) {
-        return epochMs == 0 ? null : Math.max(0, nowMs - epochMs) / 1000;
-    }
-
-    private static Advice advice(Action action, Schedule schedule, Target subject) {
-        Advice advice = Advice.to(action).onItem(schedule.kind());
-        return subject.type() == Target.Type.GUEST ? advice.onGuest(subject.name()) : advice.onVolume(subject.name());
-    }
-
-    private ScheduleStatus.Runs status(Assignment task, long nowMs) {
-        RunRecord runs = runs(task);
-        long goodMs = runs.goodMs();
-        return new ScheduleStatus.Runs(
-                task.subject(),
-                claimant(task).orElse(null),
-                goodMs == 0 ? null : format(goodMs),
-                ageSeconds(goodMs, nowMs),
-                runs.errorMs() == 0 ? null : format(runs.errorMs()),
-                runs.error(),
-                runs.failures(),
-                format(runs.dueMs(task.intervalMs(), nowMs)),
-                runs.requests() > 0,
-                runs.isOverdue(task.intervalMs(), nowMs),
-                task.is(Schedule.BACKUP) ? verification(task, nowMs) : null);
-    }
-
-    private static String format(long epochMs) {
-        return Instant.ofEpochMilli(epochMs).truncatedTo(ChronoUnit.SECONDS).toString();
+        return new ScheduleReport(this, nowMs).status(schedule);
     }
 }

@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.schedule;
 
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.List;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -17,6 +19,7 @@ public final class ScheduledRun {
     private final CatalogStore store;
     private final Assignment task;
     private final RunRecord begun;
+    private final List<Runnable> releases = new CopyOnWriteArrayList<>();
 
     /// @param begun the record with this run's claim, or without any for work between two runs
     ScheduledRun(CatalogStore store, Assignment task, RunRecord begun) {
@@ -85,7 +88,19 @@ public final class ScheduledRun {
                 .filter(it -> it.subjectId().equals(task.subjectId()));
     }
 
-    private boolean isCurrent(ClusterView view) {
+    /// Releases something when the job returns, which may leave a thread behind in a hung repository.
+    ///
+    /// @param release must not block, and must tolerate that the job has released it already
+    public void releaseAtEnd(Runnable release) {
+        releases.add(release);
+    }
+
+    void end() {
+        releases.forEach(Runnable::run);
+    }
+
+    /// Whether the run has neither ended nor been superseded.
+    public boolean isCurrent(ClusterView view) {
         return view.catalog()
                 .record(task.key(), RunRecord.class)
                 .filter(it -> begun.claim() == null ? it.equals(begun) : Objects.equals(it.claim(), begun.claim()))

@@ -45,6 +45,7 @@ public final class Scheduler implements AutoCloseable {
         ///
         /// The thread is interrupted when the service stops, the schedule is removed, or another host takes the
         /// run over. A host that has lost its lease may learn that late, so a run must tolerate its successor.
+        /// The job must then return soon, even if its storage hangs.
         ///
         /// @return the time of its result, which an earlier attempt may have made
         /// @throws IOException with the message that the status shows; the run is then repeated
@@ -95,6 +96,7 @@ public final class Scheduler implements AutoCloseable {
                 String name = task.subject().name();
                 events.accept(task.subject().type() == Target.Type.GUEST ? event.onGuest(name) : event.onVolume(name));
             } finally {
+                run.end();
                 endMs = Time.now().toEpochMilli();
                 loop.wake();
             }
@@ -110,7 +112,7 @@ public final class Scheduler implements AutoCloseable {
             CatalogEdit edit = new CatalogEdit();
             claimed(view)
                     .ifPresent(it ->
-                            edit.put(task.key(), cause == null ? it.succeeded(resultMs) : it.failed(endMs, cause)));
+                            edit.put(task.key(), cause == null ? it.succeeded(resultMs, endMs) : it.failed(endMs, cause)));
             return edit;
         }
     }
@@ -139,7 +141,7 @@ public final class Scheduler implements AutoCloseable {
 
     /// Sets the work of a kind of schedule, before [#start].
     ///
-    /// @param parallel how many of its runs this host executes at once
+    /// @param parallel how many of its runs this host executes at once for one location
     public void register(String kind, int parallel, Job job) {
         kinds.put(kind, new Kind(job, parallel));
     }
@@ -319,8 +321,8 @@ public final class Scheduler implements AutoCloseable {
             }
         }
         if (view.planner().equals(Optional.of(host))
-                && !obsoleteRuns(view).changes().isEmpty()) {
-            ClusterView _ = store.update(this::obsoleteRuns);
+                && !reconcileRecords(store.view()).changes().isEmpty()) {
+            ClusterView _ = store.update(this::reconcileRecords);
         }
         return index.schedules().isEmpty() ? Loop.UNTIL_WOKEN : INTERVAL;
     }
@@ -332,7 +334,7 @@ public final class Scheduler implements AutoCloseable {
         if (kind == null
                 || running.containsKey(task.key())
                 || running.values().stream()
-                                .filter(it -> it.task.schedule().kind().equals(name))
+                                .filter(it -> it.task.is(name) && it.task.schedule().location().equals(task.schedule().location()))
                                 .count()
                         >= kind.parallel()) {
             return false;
@@ -378,14 +380,21 @@ public final class Scheduler implements AutoCloseable {
         return index.tasks().stream().filter(it -> it.key().equals(key)).findFirst();
     }
 
-    /// Returns the deletion of the records that no schedule covers any more.
-    private CatalogEdit obsoleteRuns(ClusterView view) {
-        Set<String> needed = index(view).tasks().stream().map(Assignment::key).collect(Collectors.toSet());
+    /// Returns the edit that deletes the records which no schedule covers any more, and notes since when first runs
+    /// are due. Those become overdue even if no host begins them.
+    private CatalogEdit reconcileRecords(ClusterView view) {
+        ScheduleIndex index = index(view);
+        List<Assignment> tasks = index.tasks();
+        Set<String> needed = tasks.stream().map(Assignment::key).collect(Collectors.toSet());
         CatalogEdit edit = new CatalogEdit();
         view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
                 .filter(key -> !needed.contains(key))
-                .limit(CatalogEdit.KEYS_MAX)
+                .limit(CatalogEdit.KEYS_MAX / 2)
                 .forEach(edit::delete);
+        tasks.stream()
+                .filter(it -> !it.is(Schedule.VERIFICATION) && index.runs(it).firstMs() == 0)
+                .limit(CatalogEdit.KEYS_MAX / 2)
+                .forEach(it -> edit.put(it.key(), index.runs(it).dueSince(Time.now().toEpochMilli())));
         return edit;
     }
 

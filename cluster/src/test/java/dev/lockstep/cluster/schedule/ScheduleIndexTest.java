@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.schedule;
 
+import dev.lockstep.cluster.catalog.HostVersion;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -76,14 +77,14 @@ class ScheduleIndexTest {
 
     @Test
     void runs_do_not_drift_and_a_clock_that_was_ahead_does_not_suspend_them() {
-        assertEquals(6 * HOUR_MS, claimed(1).succeeded(5 * HOUR_MS + 7).dueMs(HOUR_MS, 5 * HOUR_MS + 9));
-        assertEquals(HOUR_MS, claimed(1).succeeded(900 * HOUR_MS).dueMs(HOUR_MS, HOUR_MS));
+        assertEquals(6 * HOUR_MS, claimed(1).succeeded(5 * HOUR_MS + 7, 5 * HOUR_MS + 7).dueMs(HOUR_MS, 5 * HOUR_MS + 9));
+        assertEquals(HOUR_MS, claimed(1).succeeded(900 * HOUR_MS, 900 * HOUR_MS).dueMs(HOUR_MS, HOUR_MS));
     }
 
     @Test
     void failed_and_overdue_runs_and_a_missing_target_need_attention() {
         Schedule schedule = schedule(Target.volume("data"));
-        RunRecord good = claimed(HOUR_MS).succeeded(HOUR_MS);
+        RunRecord good = claimed(HOUR_MS).succeeded(HOUR_MS, HOUR_MS);
         edit.put(RUNS, good);
         assertEquals(List.of(), index().status(schedule, 3 * HOUR_MS).notes());
         assertNote("is overdue (last success: 1970-01-01T01:00:00Z)", schedule, 3 * HOUR_MS + 1);
@@ -99,13 +100,31 @@ class ScheduleIndexTest {
                 new Schedule(Schedule.BACKUP, data, 3600, schedule(data).keep(), Map.of(Schedule.VERIFY_EVERY, "3600"));
         edit.put(ScheduleIndex.key(Schedule.BACKUP, data), backups);
         ScheduleIndex.Assignment task = index().tasks(backups).getFirst();
-        RunRecord earlier = claimed(HOUR_MS).succeeded(HOUR_MS);
+        RunRecord earlier = claimed(HOUR_MS).succeeded(HOUR_MS, HOUR_MS);
         edit.put(task.key(), earlier).put(task.verification().key(), earlier);
         assertEquals(Long.MAX_VALUE, index().dueMs(task.verification(), 2 * HOUR_MS));
-        for (RunRecord ended : List.of(earlier.succeeded(2 * HOUR_MS), earlier.failed(2 * HOUR_MS, "full"))) {
+        for (RunRecord ended : List.of(earlier.succeeded(2 * HOUR_MS, 2 * HOUR_MS), earlier.failed(2 * HOUR_MS, "full"))) {
             edit.put(task.key(), ended);
             assertEquals(2 * HOUR_MS, index().dueMs(task.verification(), 4 * HOUR_MS));
         }
+    }
+
+    @Test
+    void a_slow_verification_leaves_one_run_to_prune_and_one_that_never_ends_is_reported() {
+        Target data = Target.volume("data");
+        Schedule backups = new Schedule(Schedule.BACKUP, data, 3600, schedule(data).keep(), Map.of(Schedule.VERIFY_EVERY, "3600"));
+        edit.put(ScheduleIndex.key(Schedule.BACKUP, data), backups);
+        ScheduleIndex.Assignment task = index().tasks(backups).getFirst();
+        RunRecord unpruned = claimed(1).withHealth(BackupHealth.UNKNOWN.withWarning(null, 2));
+        edit.put(task.verification().key(), claimed(1).succeeded(HOUR_MS, 3 * HOUR_MS + 9));
+        edit.put(task.key(), unpruned.succeeded(3 * HOUR_MS, 3 * HOUR_MS));
+        assertEquals(Long.MAX_VALUE, index().dueMs(task.verification(), 4 * HOUR_MS));
+
+        edit.put(task.key(), unpruned.succeeded(6 * HOUR_MS, 6 * HOUR_MS));
+        assertEquals(2 * HOUR_MS, index().dueMs(task.verification(), 6 * HOUR_MS));
+        edit.put("versions/a", HostVersion.CURRENT).put("versions/b", HostVersion.CURRENT);
+        assertEquals(List.of(), index().status(backups, 6 * HOUR_MS).notes());
+        assertNote("the verification of the backups of the volume 'data' is overdue", backups, 7 * HOUR_MS);
     }
 
     private void assertNote(String text, Schedule schedule, long nowMs) {

@@ -51,12 +51,12 @@ class BackupsTest {
     private static final Target SUBJECT = Target.volume(VOLUME);
     private static final long INTERVAL_SECONDS = 300 * 86_400;
 
-    private interface Scenario {
+    interface Scenario {
         void run(Backups backups) throws IOException, InterruptedException;
     }
 
     /// The operator's commands for one location.
-    private record Backups(VolumeSite cluster, ClusterClient client, Path directory) {
+    record Backups(VolumeSite cluster, ClusterClient client, Path directory) {
         ScheduleStatus set(int keepLast, long verifySeconds, boolean takeOver)
                 throws IOException, InterruptedException {
             ScheduleStatus status = client.call(
@@ -173,7 +173,7 @@ class BackupsTest {
         return new ScheduleRequest(VOLUME, null, INTERVAL_SECONDS, keepLast, 0, 0, 0, 0, "UTC");
     }
 
-    private static void run(Scenario scenario) throws IOException {
+    static void run(Scenario scenario) throws IOException {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(2);
             scenario.run(new Backups(

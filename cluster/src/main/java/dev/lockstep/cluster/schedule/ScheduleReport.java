@@ -1,0 +1,108 @@
+package dev.lockstep.cluster.schedule;
+
+import dev.lockstep.cluster.advice.Action;
+import dev.lockstep.cluster.advice.Advice;
+import java.util.ArrayList;
+import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
+import java.time.temporal.ChronoUnit;
+import java.time.Instant;
+import java.util.List;
+import dev.lockstep.cluster.advice.Note;
+import org.jspecify.annotations.Nullable;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.Stream;
+
+/// Derives the status of schedules from the stored results and the time, so that no run has to end for a warning.
+record ScheduleReport(ScheduleIndex index, long nowMs) {
+    ScheduleStatus status(Schedule schedule) {
+        List<ScheduleStatus.Runs> runs =
+                index.tasks(schedule).stream().map(this::status).toList();
+        List<Note> notes = new ArrayList<>();
+        if (runs.isEmpty() && schedule.target().type() != Target.Type.ALL) {
+            notes.add(advice(Action.REMOVE_SCHEDULE, schedule, schedule.target())
+                    .note("%s has a %s schedule, but %s, or remove the schedule"
+                            .formatted(
+                                    schedule.target(),
+                                    schedule.kind(),
+                                    index.namedGuest(schedule).isPresent()
+                                            ? "that was set for an earlier guest of this name; set it again"
+                                            : "does not exist; add it again")));
+        }
+        runs.stream()
+                .filter(it -> it.overdue() || it.failures() > 0)
+                .forEach(it -> notes.add(Note.of(
+                        "the scheduled %s of %s %s (last success: %s)%s"
+                                .formatted(
+                                        schedule.kind(),
+                                        it.subject(),
+                                        it.overdue() ? "is overdue" : "has failed, and is repeated",
+                                        Objects.requireNonNullElse(it.lastSuccess(), "never"),
+                                        it.failures() > 0 ? ": " + it.lastError() : ""),
+                        // Only backups have a command that runs them out of turn.
+                        schedule.kind().equals(Schedule.BACKUP)
+                                ? List.of(Advice.WAIT, advice(Action.RUN_SCHEDULE, schedule, it.subject()))
+                                : List.of(Advice.WAIT))));
+        if (schedule.kind().equals(Schedule.BACKUP)) {
+            for (Assignment task : index.tasks(schedule)) {
+                Stream.concat(index.runs(task).backups().problems(), verificationError(task).stream())
+                        .forEach(it -> notes.add(advice(Action.RUN_SCHEDULE, schedule, task.subject())
+                                .note("the backups of %s: %s".formatted(task.subject(), it))));
+                if (index.isUnverified(task, nowMs)) {
+                    notes.add(Advice.WAIT.note("the verification of the backups of %s is overdue; check the repository's storage, or raise --verify-rate or --verify-every with `lockstep backup schedule set`".formatted(task.subject())));
+                }
+            }
+        }
+        return new ScheduleStatus(schedule, runs, notes);
+    }
+
+    private Optional<String> verificationError(Assignment task) {
+        return Optional.of(index.runs(task.verification()))
+                .filter(it -> it.failures() > 0)
+                .map(it -> "the verification has failed " + it.error());
+    }
+
+    private ScheduleStatus.Verification verification(Assignment task) {
+        BackupHealth health = index.runs(task).backups();
+        long verifiedMs = health.presentVerifiedMs();
+        Optional<String> error = health.isImpaired() ? health.problems().findFirst() : verificationError(task);
+        return new ScheduleStatus.Verification(
+                verifiedMs == 0 ? null : format(verifiedMs),
+                ageSeconds(verifiedMs),
+                index.runs(task.verification()).requests() > 0
+                        || index.claimant(task.verification()).isPresent(),
+                error.isPresent(),
+                error.orElse(null),
+                health.damage().backups());
+    }
+
+    private @Nullable Long ageSeconds(long epochMs) {
+        return epochMs == 0 ? null : Math.max(0, nowMs - epochMs) / 1000;
+    }
+
+    private static Advice advice(Action action, Schedule schedule, Target subject) {
+        Advice advice = Advice.to(action).onItem(schedule.kind());
+        return subject.type() == Target.Type.GUEST ? advice.onGuest(subject.name()) : advice.onVolume(subject.name());
+    }
+
+    private ScheduleStatus.Runs status(Assignment task) {
+        RunRecord runs = index.runs(task);
+        long goodMs = runs.goodMs();
+        return new ScheduleStatus.Runs(
+                task.subject(),
+                index.claimant(task).orElse(null),
+                goodMs == 0 ? null : format(goodMs),
+                ageSeconds(goodMs),
+                runs.errorMs() == 0 ? null : format(runs.errorMs()),
+                runs.error(),
+                runs.failures(),
+                format(runs.dueMs(task.intervalMs(), nowMs)),
+                runs.requests() > 0,
+                runs.isOverdue(task.intervalMs(), nowMs),
+                task.is(Schedule.BACKUP) ? verification(task) : null);
+    }
+
+    private static String format(long epochMs) {
+        return Instant.ofEpochMilli(epochMs).truncatedTo(ChronoUnit.SECONDS).toString();
+    }
+}

@@ -1,0 +1,112 @@
+package dev.lockstep.cluster.simulation.scenario;
+
+import dev.lockstep.cluster.backup.BackupCalls;
+import dev.lockstep.cluster.backup.Destination;
+import java.time.Duration;
+import java.io.IOException;
+import org.jspecify.annotations.Nullable;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.backup.Repository;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
+import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.schedule.Target;
+import org.junit.jupiter.api.Test;
+import dev.lockstep.cluster.runtime.Time;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.lockstep.cluster.simulation.SimulatedFileServer.Condition;
+import dev.lockstep.cluster.simulation.scenario.BackupsTest.Backups;
+
+/// Schedules that change, and repositories that hang or are slow.
+@Slow
+class SchedulesTest {
+    private static final long YEAR_SECONDS = 365 * 86_400;
+
+    private static ScheduleRequest request(@Nullable String volume, long seconds, int keepLast) {
+        return new ScheduleRequest(volume, null, seconds, keepLast, 0, 0, 0, 0, "UTC");
+    }
+
+    private static String destination(Backups backups) {
+        return RecordJson.text(new Destination(backups.directory().toString(), null, null));
+    }
+
+    private static ScheduleStatus set(Backups backups, ScheduleRequest request, long verifySeconds) throws IOException, InterruptedException {
+        return backups.client().call(BackupCalls.SCHEDULE, new BackupCalls.SetSchedule(request, destination(backups), false, false, verifySeconds, null, false));
+    }
+
+    private static void setServer(Backups backups, Condition condition) {
+        backups.cluster().site().fileServer(backups.directory()).setCondition(condition);
+    }
+
+    /// Hangs the repository while a run has pinned its snapshot.
+    private static void hangDuringRun(Backups backups) throws IOException, InterruptedException {
+        setServer(backups, Condition.SLOW);
+        var _ = backups.client().call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, VOLUME, null, true));
+        var _ = await(() -> backups.snapshots(Snapshot.Owner.BACKUP), it -> it.toString().contains("a backup on"));
+        setServer(backups, Condition.HUNG);
+    }
+
+    @Test
+    void a_hung_run_is_reported_and_does_not_hold_up_another_location() throws IOException {
+        BackupsTest.run(backups -> {
+            var _ = backups.set(3, 0, false);
+            hangDuringRun(backups);
+            backups.cluster().awaitAttention("bravo", "first does not respond");
+            Backups spare = new Backups(backups.cluster(), backups.client(), backups.directory().resolveSibling("spare"));
+            var _ = spare.set(3, 0, false);
+            spare.awaitHealthy();
+            assertEquals(1, spare.snapshots(Snapshot.Owner.BACKUP).size());
+            assertRejected("does not respond", () -> backups.set(3, 0, false));
+
+            setServer(backups, Condition.WORKING);
+            spare.backUp(false);
+            assertFalse(spare.lastIsFull(), "the abandoned run leaves its successor's snapshot");
+        });
+    }
+
+    @Test
+    void a_hung_repository_is_reported_between_runs_and_fails_a_run_in_the_end() throws IOException {
+        BackupsTest.run(backups -> {
+            var _ = backups.set(3, 0, false);
+            setServer(backups, Condition.HUNG);
+            backups.cluster().awaitAttention("bravo", "first does not respond");
+            setServer(backups, Condition.WORKING);
+            backups.awaitHealthy();
+
+            hangDuringRun(backups);
+            Time.sleep(Duration.ofMinutes(9));
+            assertEquals(0, backups.runs().failures());
+            var _ = await(backups::runs, it -> it.failures() > 0);
+            setServer(backups, Condition.WORKING);
+            backups.awaitHealthy();
+            assertEquals(2, backups.ids().size());
+        });
+    }
+
+    @Test
+    void a_reader_that_keeps_runs_from_pruning_is_reported() throws IOException {
+        BackupsTest.run(backups -> {
+            var _ = backups.set(1, 0, false);
+            try (Repository _ = Repository.open(Destination.of(backups.root(), Target.volume(VOLUME)), Repository.Access.READ, null)) {
+                for (int run = 0; run < 3; run++) {
+                    backups.awaitHealthy();
+                    backups.backUp(true);
+                }
+                backups.cluster().awaitAttention("bravo", "the last 3 runs could not prune");
+            }
+            backups.backUp(true);
+            backups.awaitHealthy();
+        });
+    }
+}
