@@ -69,8 +69,7 @@ public final class Restorer {
 
     /// Compares the backup's checksums, and writes it durably to the start of an open disk, such as an NBD export.
     ///
-    /// @param overwrite if false, the range to be written must read as zeroes. If true, only differing blocks are
-    written
+    /// @param overwrite if false, the range to be written must read as zeroes. If true, equal blocks are skipped
     public static void restore(Repository repository, Manifest.Disk disk, BlockDevice device, boolean overwrite)
             throws IOException, InterruptedException {
         String failed = "cannot restore %s to %s: ".formatted(disk.name(), device.description());

@@ -81,30 +81,31 @@ public final class ClusterClient implements AutoCloseable {
     }
 
     /// Rejects writes that do not fit into the pools. Returns empty if the service's release cannot check that.
-///
-/// @param partial whether new volumes may start with fewer replicas for lack of space
-public Optional<VolumeCalls.SpacePlan> planSpace(List<VolumeCalls.Demand> volumes, boolean partial) throws IOException, InterruptedException {
-try {
-return Optional.of(call(VolumeCalls.PLAN_SPACE, new VolumeCalls.Demands(volumes, partial)));
-} catch (QmpException e) {
-if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
-return Optional.empty();
-}
-throw e;
-}
-}
+    ///
+    /// @param partial whether new volumes may start with fewer replicas for lack of space
+    public Optional<VolumeCalls.SpacePlan> planSpace(List<VolumeCalls.Demand> volumes, boolean partial)
+            throws IOException, InterruptedException {
+        try {
+            return Optional.of(call(VolumeCalls.PLAN_SPACE, new VolumeCalls.Demands(volumes, partial)));
+        } catch (QmpException e) {
+            if (e.errorClass() == ErrorClass.COMMAND_NOT_FOUND) {
+                return Optional.empty();
+            }
+            throw e;
+        }
+    }
 
-/// Creates an empty volume, and returns when it accepts writes.
+    /// Creates an empty volume, and returns when it accepts writes.
     ///
     /// @param replicas 0 for the default: three, or two in a cluster of two hosts
     public VolumeStatus create(String name, long sizeBytes, int replicas) throws IOException, InterruptedException {
         return create(new VolumeCalls.Demand(name, 0, sizeBytes, replicas));
-}
+    }
 
-/// Creates an empty volume on hosts that have room for its data.
-public VolumeStatus create(VolumeCalls.Demand volume) throws IOException, InterruptedException {
-return begin(volume, false, null);
-}
+    /// Creates an empty volume on hosts that have room for its data.
+    public VolumeStatus create(VolumeCalls.Demand volume) throws IOException, InterruptedException {
+        return begin(volume, false, null);
+    }
 
     /// Creates a volume with content. If the importer fails or this process ends first, the volume is deleted.
     public VolumeStatus create(String name, long sizeBytes, int replicas, Importer importer)
@@ -118,7 +119,7 @@ return begin(volume, false, null);
     public VolumeStatus create(VolumeCalls.Demand volume, @Nullable String sha256, Importer importer)
             throws IOException, InterruptedException {
         String name = volume.name();
-VolumeStatus created = begin(volume, true, sha256);
+        VolumeStatus created = begin(volume, true, sha256);
         try {
             importer.write(created.exportWith(sha256 == null ? "" : ClientServer.RESERVED));
         } catch (IOException | InterruptedException | RuntimeException e) {
@@ -133,9 +134,18 @@ VolumeStatus created = begin(volume, true, sha256);
         return volume(name);
     }
 
-    private VolumeStatus begin(VolumeCalls.Demand volume, boolean importing, @Nullable String sha256) throws IOException, InterruptedException {
-boolean takesData = volume.data() > 0 && planSpace(List.of(), false).isPresent();
-return call(VolumeCalls.CREATE, new VolumeCalls.Create(volume.name(), volume.size(), volume.replicas() == 0 ? null : volume.replicas(), importing, sha256, takesData ? volume.data() : null));
+    private VolumeStatus begin(VolumeCalls.Demand volume, boolean importing, @Nullable String sha256)
+            throws IOException, InterruptedException {
+        boolean takesData = volume.data() > 0 && planSpace(List.of(), false).isPresent();
+        return call(
+                VolumeCalls.CREATE,
+                new VolumeCalls.Create(
+                        volume.name(),
+                        volume.size(),
+                        volume.replicas() == 0 ? null : volume.replicas(),
+                        importing,
+                        sha256,
+                        takesData ? volume.data() : null));
     }
 
     /// Grows a volume, and returns when it has the new size.

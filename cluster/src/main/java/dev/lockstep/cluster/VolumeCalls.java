@@ -36,7 +36,9 @@ public final class VolumeCalls {
             @Nullable
             String sha256,
 
-@Argument("How many bytes are about to be copied into it. Only hosts with room for them are chosen.") @Nullable Long data) {
+            @Argument("How many bytes are about to be copied into it. Only hosts with room for them are chosen.")
+            @Nullable
+            Long data) {
         /// Describes a writable volume.
         public Create(String name, long size, @Nullable Long replicas, boolean importing) {
             this(name, size, replicas, importing, null, null);
@@ -44,23 +46,29 @@ public final class VolumeCalls {
     }
 
     /// One volume of a restore or an import.
-public record Demand(
-@Argument("The volume's name.") String name,
-@Argument("How many bytes are written.") long data,
-@Argument("The size in bytes of a new volume; 0 for one that a restore has reserved.") long size,
-@Argument("The number of replicas of a new volume; 0 for the default.") long replicas) {}
+    public record Demand(
+            @Argument("The volume's name.") String name,
+            @Argument("How many bytes are written.") long data,
 
-public record Demands(
-@Argument("The volumes.") List<Demand> volumes,
-@Argument("Whether new volumes may start with fewer replicas for lack of space.") boolean partial) {}
+            @Argument("The size in bytes of a new volume; 0 for one that a restore has reserved.")
+            long size,
 
-/// How a restore or an import fits into the pools.
-///
-/// @param replicas the number of replicas with which each new volume can start, by its name
-/// @param warnings the replicas that are left out, one message each
-public record SpacePlan(Map<String, Integer> replicas, List<String> warnings) {}
+            @Argument("The number of replicas of a new volume; 0 for the default.")
+            long replicas) {}
 
-public record EndImport(
+    public record Demands(
+            @Argument("The volumes.") List<Demand> volumes,
+
+            @Argument("Whether new volumes may start with fewer replicas for lack of space.")
+            boolean partial) {}
+
+    /// How a restore or an import fits into the pools.
+    ///
+    /// @param replicas the number of replicas with which each new volume can start, by its name
+    /// @param warnings the replicas that are left out, one message each
+    public record SpacePlan(Map<String, Integer> replicas, List<String> warnings) {}
+
+    public record EndImport(
             @Argument("The volume's name.") String name,
 
             @Argument("The ID that `volume-create` returned.")
@@ -172,9 +180,13 @@ public record EndImport(
             Call.command("volume-status", "Returns the status of a volume.", Named.class, VolumeStatus.class);
     public static final Call<Create, VolumeStatus> CREATE = Call.command(
             "volume-create", "Creates an empty volume, and returns its status.", Create.class, VolumeStatus.class);
-    public static final Call<Demands, SpacePlan> PLAN_SPACE = Call.command("x-host-plan-space", "Rejects a restore or an import that does not fit into the pools.", Demands.class, SpacePlan.class);
+    public static final Call<Demands, SpacePlan> PLAN_SPACE = Call.command(
+            "x-host-plan-space",
+            "Rejects a restore or an import that does not fit into the pools.",
+            Demands.class,
+            SpacePlan.class);
 
-public static final Call<EndImport, Nothing> END_IMPORT = Call.command(
+    public static final Call<EndImport, Nothing> END_IMPORT = Call.command(
             "volume-end-import",
             "Completes or deletes a volume that is being imported.",
             EndImport.class,

@@ -124,12 +124,13 @@ class ClusterLostBlocksIT {
 
     private void restoreReadOnlyVolume(TestCluster cluster) throws Exception {
         String sha256 = MediaVolumes.digest(new MemoryDevice(BLOCK));
-        VolumeStatus volume = cluster.on("a").create(new VolumeCalls.Demand("cd.iso", BLOCK, BLOCK, 1), sha256, export -> {
-            try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
-                disk.write(0, ByteBuffer.allocate(BLOCK), Set.of());
-                disk.flush();
-            }
-        });
+        VolumeStatus volume = cluster.on("a")
+                .create(new VolumeCalls.Demand("cd.iso", BLOCK, BLOCK, 1), sha256, export -> {
+                    try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
+                        disk.write(0, ByteBuffer.allocate(BLOCK), Set.of());
+                        disk.flush();
+                    }
+                });
         rot(cluster, Objects.requireNonNull(volume.primary()), volume, 0);
         try (RemoteDevice disk = cluster.open("a", "cd.iso")) {
             assertThrows(BlockException.class, () -> MediaVolumes.digest(disk));

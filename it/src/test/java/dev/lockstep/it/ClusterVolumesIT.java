@@ -241,12 +241,14 @@ class ClusterVolumesIT {
         BlockDevice image = new MemoryDevice(SIZE);
         write(image, 7);
         String name = "tools.iso";
-        VolumeStatus _ = cluster.on("a").create(new VolumeCalls.Demand(name, SIZE, SIZE, 2), MediaVolumes.digest(image), export -> {
-            assertRejected("still being created", () -> cluster.open("b", name).close());
-            try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
-                write(disk, 7);
-            }
-        });
+        VolumeStatus _ = cluster.on("a")
+                .create(new VolumeCalls.Demand(name, SIZE, SIZE, 2), MediaVolumes.digest(image), export -> {
+                    assertRejected(
+                            "still being created", () -> cluster.open("b", name).close());
+                    try (RemoteDevice disk = RemoteDevice.open(RemoteOptions.of(export))) {
+                        write(disk, 7);
+                    }
+                });
         for (String host : HOSTS) {
             VolumeStatus volume = cluster.on(host).volume(name);
             try (RemoteDevice plain = cluster.open(host, name);

@@ -86,9 +86,10 @@ final class CreateCommand extends VolumeCommand.Named {
                                     .formatted(Names.quote(name), from, needed));
                 }
                 SpaceEstimate space = new SpaceEstimate();
-space.add(name, source, bytes, count);
-var _ = space.check(client, false, this::printProgress);
-print(client.create(space.demand(name), null, export -> ImageCopy.run(source, path, export, this::printProgress)));
+                space.add(name, source, bytes, count);
+                var _ = space.check(client, false, this::printProgress);
+                print(client.create(
+                        space.demand(name), null, export -> ImageCopy.run(source, path, export, this::printProgress)));
             }
         } else if (format != null) {
             throw new UsageError("--format is the format of --from, which is missing");

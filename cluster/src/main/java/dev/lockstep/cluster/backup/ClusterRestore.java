@@ -49,8 +49,8 @@ public final class ClusterRestore {
     private final Consumer<String> progress;
     private final Contents contents;
     private final ClusterStatus cluster;
-private final SettingsRestore settings;
-private final RestoreWriter writer;
+    private final SettingsRestore settings;
+    private final RestoreWriter writer;
 
     /// @param network opens the volumes' exports
     /// @param force whether existing volumes may be overwritten
@@ -73,8 +73,8 @@ private final RestoreWriter writer;
         if (cluster.fault() != null) {
             throw new IOException(cluster.fault());
         }
-settings = new SettingsRestore(client, cluster, contents, progress);
-writer = new RestoreWriter(network, repository, settings);
+        settings = new SettingsRestore(client, cluster, contents, progress);
+        writer = new RestoreWriter(network, repository, settings);
     }
 
     /// Restores one disk of the backup as a volume.
@@ -116,7 +116,7 @@ writer = new RestoreWriter(network, repository, settings);
         verify(overwritten(parts));
         MediaRestore media = restoreMedia();
         write(parts, existing.isPresent() ? name : null, () -> {
-Path socket = socket(names.values().iterator().next());
+            Path socket = socket(names.values().iterator().next());
             String xml = GuestDefinitions.copy(
                     media.insertInto(saved.xml(), socket), socket, name, names, !name.equals(saved.name()));
             var _ = client.call(
@@ -135,20 +135,17 @@ Path socket = socket(names.values().iterator().next());
             String sha256 = contents.media().get(disk.name());
             if (sha256 != null) {
                 RestorePart part = new RestorePart(disk, disk.name(), null);
-                media.restore(
-                        disk,
-                        sha256,
-                        contents.replicas().getOrDefault(disk.name(), 0),
-                        () -> {
-writer.plan(List.of(part));
-return writer.create(part, replicas -> volumes.obtain(disk.name(), sha256, part.sizeBytes(), replicas, it -> writer.fill(part, it)));
-});
+                media.restore(disk, sha256, contents.replicas().getOrDefault(disk.name(), 0), () -> {
+                    writer.plan(List.of(part));
+                    return writer.create(
+                            part,
+                            replicas -> volumes.obtain(
+                                    disk.name(), sha256, part.sizeBytes(), replicas, it -> writer.fill(part, it)));
+                });
             }
         }
         return media;
     }
-
-    
 
     /// Runs a step while this host may write to the volumes of a guest, if there is one.
     private void withGuest(@Nullable String guest, Task.Action step) throws IOException, InterruptedException {
@@ -258,49 +255,55 @@ return writer.create(part, replicas -> volumes.obtain(disk.name(), sha256, part.
     }
 
     private static List<RestorePart> overwritten(List<RestorePart> parts) {
-return parts.stream().filter(it -> it.existing() != null).toList();
-}
+        return parts.stream().filter(it -> it.existing() != null).toList();
+    }
 
-private void planAndWrite(List<RestorePart> parts, @Nullable String guest, Task.Action then) throws IOException, InterruptedException {
-boolean isLost = guest != null && client.status().guests().stream().anyMatch(it -> it.name().equals(guest) && !it.isStopped());
-// A rejection must not cost the guest its saved memory.
-writer.plan(parts);
-withGuest(guest, () -> {
-if (isLost) {
-// Its instance could write until now.
-writer.plan(parts);
-}
-writer.write(parts);
-then.run();
-});
-}
+    private void planAndWrite(List<RestorePart> parts, @Nullable String guest, Task.Action then)
+            throws IOException, InterruptedException {
+        boolean isLost = guest != null
+                && client.status().guests().stream().anyMatch(it -> it.name().equals(guest) && !it.isStopped());
+        // A rejection must not cost the guest its saved memory.
+        writer.plan(parts);
+        withGuest(guest, () -> {
+            if (isLost) {
+                // Its instance could write until now.
+                writer.plan(parts);
+            }
+            writer.write(parts);
+            then.run();
+        });
+    }
 
-/// Writes volumes after a snapshot of those that exist, and runs a step before it admits their clients.
-///
-/// @param guest the existing guest that they belong to; null if there is none
-private void write(List<RestorePart> parts, @Nullable String guest, Task.Action then) throws IOException, InterruptedException {
-List<String> volumes = overwritten(parts).stream().map(RestorePart::volume).toList();
-if (volumes.isEmpty()) {
-planAndWrite(parts, guest, then);
-return;
-}
-// A service of an earlier release could not end the restore, and rejects this.
+    /// Writes volumes after a snapshot of those that exist, and runs a step before it admits their clients.
+    ///
+    /// @param guest the existing guest that they belong to; null if there is none
+    private void write(List<RestorePart> parts, @Nullable String guest, Task.Action then)
+            throws IOException, InterruptedException {
+        List<String> volumes =
+                overwritten(parts).stream().map(RestorePart::volume).toList();
+        if (volumes.isEmpty()) {
+            planAndWrite(parts, guest, then);
+            return;
+        }
+        // A service of an earlier release could not end the restore, and rejects this.
         var _ = client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(List.of()));
         String suffix = "@before-restore-" + Names.randomId().substring(0, 8);
         List<String> names = volumes.stream().map(it -> it + suffix).toList();
         var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(names, false, false, true));
         try {
-requireUnused(volumes);
-planAndWrite(parts, guest, then);
-} catch (IOException | InterruptedException e) {
-if (!writer.hasOverwritten()) {
-// The operator may have interrupted a long comparison.
-Interruption.shield(() -> deleteSnapshots(names));
+            requireUnused(volumes);
+            planAndWrite(parts, guest, then);
+        } catch (IOException | InterruptedException e) {
+            if (!writer.hasOverwritten()) {
+                // The operator may have interrupted a long comparison.
+                Interruption.shield(() -> deleteSnapshots(names));
                 throw e;
             }
             throw new IOException(
                     "%s. The data may be partly overwritten, so clients are refused: repeat the command, or run `lockstep snapshot revert` and `lockstep snapshot delete` for %s"
-                            .formatted(Objects.requireNonNullElse(e.getMessage(), "interrupted"), String.join(" and ", names)),
+                            .formatted(
+                                    Objects.requireNonNullElse(e.getMessage(), "interrupted"),
+                                    String.join(" and ", names)),
                     e);
         }
         for (String kept : client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(volumes))) {

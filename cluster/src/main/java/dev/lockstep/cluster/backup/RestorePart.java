@@ -7,7 +7,8 @@ import org.jspecify.annotations.Nullable;
 /// One disk of a backup, and the volume that receives it.
 ///
 /// @param existing null if the volume is new
-record RestorePart(Manifest.Disk disk, String volume, @Nullable VolumeStatus existing) {
+record RestorePart(
+        Manifest.Disk disk, String volume, @Nullable VolumeStatus existing) {
     private static final int SECTOR_BYTES = 512;
 
     long sizeBytes() {

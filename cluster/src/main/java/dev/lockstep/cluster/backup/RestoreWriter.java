@@ -74,7 +74,9 @@ final class RestoreWriter {
             plan = space.check(client, true, progress);
         }
         plan.ifPresent(it -> it.warnings().forEach(warning -> progress.accept("warning: " + warning)));
-        long available = settings.cluster().hosts().stream().filter(it -> it.online() && it.mode() == HostRecord.Mode.ACTIVE).count();
+        long available = settings.cluster().hosts().stream()
+                .filter(it -> it.online() && it.mode() == HostRecord.Mode.ACTIVE)
+                .count();
         for (RestorePart part : parts) {
             String name = part.volume();
             int replicas = plan.map(it -> it.replicas().get(name)).orElse(Math.clamp(available, 1, replicas(part)));
@@ -101,7 +103,9 @@ final class RestoreWriter {
             if (Objects.requireNonNull(part.existing()).scrub().differingBytes() > 0) {
                 // A read shows only one of the replicas.
                 deltas.put(part.volume(), Delta.all(source));
-                return Math.min(Math.max(source.size(), target.size()), Delta.allocatedBytes(source, 0) + Delta.allocatedBytes(target, 0));
+                return Math.min(
+                        Math.max(source.size(), target.size()),
+                        Delta.allocatedBytes(source, 0) + Delta.allocatedBytes(target, 0));
             }
             Delta delta = Delta.between(source, target);
             deltas.put(part.volume(), delta);
@@ -110,7 +114,8 @@ final class RestoreWriter {
     }
 
     private BlockDevice connect(RestorePart part) throws IOException {
-        return network.open(RemoteOptions.of(Objects.requireNonNull(part.existing()).exportWith(ClientServer.RESERVED)));
+        return network.open(
+                RemoteOptions.of(Objects.requireNonNull(part.existing()).exportWith(ClientServer.RESERVED)));
     }
 
     private int savedReplicas(RestorePart part) {
@@ -124,15 +129,19 @@ final class RestoreWriter {
 
     /// Writes planned volumes, the new ones first. Those are deleted if anything fails or this process ends.
     void write(List<RestorePart> parts) throws IOException, InterruptedException {
-        RestorePart fresh = parts.stream().filter(it -> it.existing() == null).findFirst().orElse(null);
+        RestorePart fresh =
+                parts.stream().filter(it -> it.existing() == null).findFirst().orElse(null);
         if (fresh == null) {
             overwrite(parts);
             return;
         }
-        String _ = create(fresh, _ -> client.create(demand(fresh), null, export -> {
-            fill(fresh, export);
-            write(parts.stream().filter(it -> !it.equals(fresh)).toList());
-        }).name());
+        String _ = create(
+                fresh,
+                _ -> client.create(demand(fresh), null, export -> {
+                            fill(fresh, export);
+                            write(parts.stream().filter(it -> !it.equals(fresh)).toList());
+                        })
+                        .name());
         // The limits would have slowed the restore.
         settings.setLimits(fresh.disk(), fresh.volume());
     }
@@ -144,7 +153,8 @@ final class RestoreWriter {
     /// Creates a planned volume with as many of its replicas as the cluster can take, and returns its name.
     String create(RestorePart part, Creation creation) throws IOException, InterruptedException {
         if (replicas(part) < savedReplicas(part)) {
-            progress.accept("%s gets %d replicas instead of %d, because the cluster has no more hosts".formatted(part.volume(), replicas(part), savedReplicas(part)));
+            progress.accept("%s gets %d replicas instead of %d, because the cluster has no more hosts"
+                    .formatted(part.volume(), replicas(part), savedReplicas(part)));
         }
         int count = (int) demand(part).replicas();
         String name = creation.run(count);
@@ -167,7 +177,8 @@ final class RestoreWriter {
             }
         }
         for (RestorePart part : parts) {
-            progress.accept("restoring %s, of which %s differ".formatted(part.volume(), Sizes.human(demand(part).data())));
+            progress.accept("restoring %s, of which %s differ"
+                    .formatted(part.volume(), Sizes.human(demand(part).data())));
             try (Closer resources = new Closer()) {
                 Gate source = repository.openDisk(part.disk(), resources);
                 Gate volume = new Gate(resources.add(connect(part)));

@@ -17,7 +17,7 @@ import java.util.function.Consumer;
 
 /// Gives new volumes and guests the settings that they had in a backup.
 record SettingsRestore(ClusterClient client, ClusterStatus cluster, Contents contents, Consumer<String> progress) {
-/// A rule that keeps two guests apart returns with the second of them.
+    /// A rule that keeps two guests apart returns with the second of them.
     void setPolicy(String guest, GuestPolicy policy) throws IOException, InterruptedException {
         List<String> rivals = client.status().guests().stream()
                 .map(GuestStatus::name)
@@ -45,16 +45,19 @@ record SettingsRestore(ClusterClient client, ClusterStatus cluster, Contents con
         }
     }
 
-/// Requests the replicas for which a new volume has found no host.
-void setReplicas(String name, int placed, int replicas) throws InterruptedException {
-if (placed < replicas) {
-progress.accept("%s has %d of its %d replicas until more hosts are available and have space".formatted(name, placed, replicas));
-restoreSetting("volume set %s --replicas %d".formatted(name, replicas), () -> client.call(BackupCalls.SET_REPLICAS, new BackupCalls.SetReplicas(name, replicas)));
-}
-}
+    /// Requests the replicas for which a new volume has found no host.
+    void setReplicas(String name, int placed, int replicas) throws InterruptedException {
+        if (placed < replicas) {
+            progress.accept("%s has %d of its %d replicas until more hosts are available and have space"
+                    .formatted(name, placed, replicas));
+            restoreSetting(
+                    "volume set %s --replicas %d".formatted(name, replicas),
+                    () -> client.call(BackupCalls.SET_REPLICAS, new BackupCalls.SetReplicas(name, replicas)));
+        }
+    }
 
-void setLimits(Manifest.Disk disk, String name) throws InterruptedException {
-                VolumeSettings saved = contents.settings().getOrDefault(disk.name(), VolumeSettings.DEFAULT);
+    void setLimits(Manifest.Disk disk, String name) throws InterruptedException {
+        VolumeSettings saved = contents.settings().getOrDefault(disk.name(), VolumeSettings.DEFAULT);
         if (saved.iops() != 0 || saved.bytesPerSecond() != 0) {
             restoreSetting(
                     "volume set %s --iops %d --bandwidth %d".formatted(name, saved.iops(), saved.bytesPerSecond()),
@@ -62,8 +65,7 @@ void setLimits(Manifest.Disk disk, String name) throws InterruptedException {
                             VolumeCalls.SET,
                             new VolumeCalls.Settings(name, null, saved.iops(), saved.bytesPerSecond())));
         }
-        SnapshotLimits limits =
-                contents.snapshotLimits().getOrDefault(disk.name(), SnapshotLimits.NONE);
+        SnapshotLimits limits = contents.snapshotLimits().getOrDefault(disk.name(), SnapshotLimits.NONE);
         if (!limits.equals(SnapshotLimits.NONE)) {
             restoreSetting(
                     "snapshot limit %s --count %d --space %d".formatted(name, limits.count(), limits.spaceBytes()),

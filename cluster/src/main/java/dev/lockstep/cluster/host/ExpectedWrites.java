@@ -23,10 +23,16 @@ public final class ExpectedWrites {
             @Argument("The space that the writes take.") long bytes) {}
 
     public static final Call<Request, Nothing> EXPECT = Call.internal(
-            "x-host-expect-writes", "Counts the space of a copy, a restore or a revert until it ends.", Request.class, Nothing.class);
+            "x-host-expect-writes",
+            "Counts the space of a copy, a restore or a revert until it ends.",
+            Request.class,
+            Nothing.class);
 
     public static final Call<Request, Nothing> EXCLUDE = Call.internal(
-            "x-host-exclude-from-restore", "Keeps a restore that does not fit from filling this host's pool.", Request.class, Nothing.class);
+            "x-host-exclude-from-restore",
+            "Keeps a restore that does not fit from filling this host's pool.",
+            Request.class,
+            Nothing.class);
 
     private record Entry(VolumeRecord volume, long bytes, BooleanSupplier applies) {}
 
@@ -48,14 +54,17 @@ public final class ExpectedWrites {
     /// @param isNeeded whether the replica still needs that room; must not block
     public void exclude(VolumeRecord volume, long bytes, BooleanSupplier isNeeded) {
         // A repeated restore writes only the rest, but the replica has missed all of it.
-        excluded.merge(volume.id(), new Entry(volume, bytes, isNeeded),
+        excluded.merge(
+                volume.id(),
+                new Entry(volume, bytes, isNeeded),
                 (first, next) -> first.applies().getAsBoolean() && first.bytes() > bytes ? first : next);
     }
 
     /// Returns the part of a file system's space that a replica may use. It does not block.
     public Pool.Space available(VolumeRecord volume, Pool.Space space) {
         Entry waiting = excluded.computeIfPresent(
-                volume.id(), (_, it) -> it.bytes() > space.copyBytes() && it.applies().getAsBoolean() ? it : null);
+                volume.id(),
+                (_, it) -> it.bytes() > space.copyBytes() && it.applies().getAsBoolean() ? it : null);
         return waiting == null ? space : new Pool.Space(space.totalBytes(), 0);
     }
 

@@ -48,7 +48,7 @@ public final class HostPool implements AutoCloseable {
     private final CatalogStore store;
     private final Duration timeout;
     private final ExpectedWrites expectedWrites = new ExpectedWrites();
-private final Loop loop = new Loop("pool", this::examine);
+    private final Loop loop = new Loop("pool", this::examine);
     private final Notifier examinations = new Notifier();
     private volatile boolean examined;
 
@@ -187,15 +187,15 @@ private final Loop loop = new Loop("pool", this::examine);
     }
 
     /// Measures the pool now.
-Pool.Space measure() throws IOException, InterruptedException {
-return use(pool::space, timeout);
-}
+    Pool.Space measure() throws IOException, InterruptedException {
+        return use(pool::space, timeout);
+    }
 
-public ExpectedWrites expectedWrites() {
-return expectedWrites;
-}
+    public ExpectedWrites expectedWrites() {
+        return expectedWrites;
+    }
 
-/// Measures the file system of a replica's file now, on the caller's thread.
+    /// Measures the file system of a replica's file now, on the caller's thread.
     public Pool.Space spaceAt(Path file) {
         return pool.spaceAt(file);
     }

@@ -43,12 +43,12 @@ public final class ReplicaSpace {
     /// @param usedBytes the space that the host's replica takes; 0 if it has none
     /// @param room the space of its pool
     /// @param expectedBytes what the pool's [ExpectedWrites] have yet to allocate, by the volume's ID
-public record Usage(long usedBytes, Pool.Space room, Map<String, Long> expectedBytes) {
-public Usage {
-// Release 754cf931 reports none.
-expectedBytes = Map.copyOf(Objects.requireNonNullElse(expectedBytes, Map.of()));
-}
-}
+    public record Usage(long usedBytes, Pool.Space room, Map<String, Long> expectedBytes) {
+        public Usage {
+            // Release 754cf931 reports none.
+            expectedBytes = Map.copyOf(Objects.requireNonNullElse(expectedBytes, Map.of()));
+        }
+    }
 
     private static final Call<Query, Usage> USAGE = Call.internal(
             "x-host-usage", "Returns the space that this host's replica takes.", Query.class, Usage.class);
@@ -73,8 +73,9 @@ expectedBytes = Map.copyOf(Objects.requireNonNullElse(expectedBytes, Map.of()));
         long used = volume == null || !volume.id().equals(query.id())
                 ? 0
                 : host.pool().usedBytes(volume);
-        Map<String, Long> expected = host.pool().expectedWrites().remainingBytes(host.view().catalog(), host.pool());
-return new Usage(used, host.pool().measure(), expected);
+        Map<String, Long> expected =
+                host.pool().expectedWrites().remainingBytes(host.view().catalog(), host.pool());
+        return new Usage(used, host.pool().measure(), expected);
     }
 
     private static PoolUsage measurePool(LocalHost host) throws InterruptedException {
@@ -112,11 +113,11 @@ return new Usage(used, host.pool().measure(), expected);
     }
 
     /// Returns the space of the pools of those of some hosts that report it, without that of a replica.
-static Map<String, Usage> usage(LocalHost local, List<HostRecord> hosts) {
-return local.peers().gather(hosts, USAGE, new Query("", ""));
-}
+    static Map<String, Usage> usage(LocalHost local, List<HostRecord> hosts) {
+        return local.peers().gather(hosts, USAGE, new Query("", ""));
+    }
 
-/// Describes a host's pool if it is full or nearly full.
+    /// Describes a host's pool if it is full or nearly full.
     public static Optional<Note> hostNote(String host, HostReport report) {
         Pool.Space space = space(report);
         if (space.totalBytes() == 0 || (space.copyBytes() > 0 && space.freeBytes() >= space.totalBytes() / 20)) {

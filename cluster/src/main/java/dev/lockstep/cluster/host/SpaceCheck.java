@@ -5,7 +5,6 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.pool.Pool;
-import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.colo.machine.Membership;
 import java.io.IOException;
 import java.util.ArrayList;
@@ -56,11 +55,13 @@ public final class SpaceCheck {
 
     /// Measures the pools of the chosen hosts.
     public static SpaceCheck of(LocalHost local, Predicate<String> hosts) {
-        return new SpaceCheck(local, ReplicaSpace.usage(local, local.view().catalog().presentHosts(hosts)));
+        return new SpaceCheck(
+                local, ReplicaSpace.usage(local, local.view().catalog().presentHosts(hosts)));
     }
 
     /// Rejects a further replica of a volume that would not fit into a host's pool with its snapshots.
-    public static SpaceCheck requireReplica(LocalHost local, ClusterView view, VolumeRecord volume, String target) throws IOException {
+    public static SpaceCheck requireReplica(LocalHost local, ClusterView view, VolumeRecord volume, String target)
+            throws IOException {
         Optional<String> primary = view.membership(volume).map(Membership::primary);
         if (volume.origin() != null || primary.isEmpty()) {
             return new SpaceCheck(local, Map.of());
@@ -71,7 +72,12 @@ public final class SpaceCheck {
         ReplicaSpace.Usage there = check.pools.get(target);
         if (source != null && there != null) {
             long bytes = source.usedBytes() + source.expectedBytes().getOrDefault(volume.id(), 0L) - there.usedBytes();
-            check.require(target, volume, Kind.COPY, bytes, "add space there, or choose another host with `lockstep volume move`");
+            check.require(
+                    target,
+                    volume,
+                    Kind.COPY,
+                    bytes,
+                    "add space there, or choose another host with `lockstep volume move`");
         }
         return check;
     }
@@ -103,7 +109,10 @@ public final class SpaceCheck {
         return needed <= room
                 ? Optional.empty()
                 : Optional.of("it needs %s of space on %s, whose pool has room for %s%s"
-                        .formatted(Sizes.human(needed), host, Sizes.human(Math.max(0, room)),
+                        .formatted(
+                                Sizes.human(needed),
+                                host,
+                                Sizes.human(Math.max(0, room)),
                                 expected == 0 ? "" : " after the copies that are under way"));
     }
 
@@ -133,8 +142,11 @@ public final class SpaceCheck {
     /// Makes later checks count the data that has been added, on the hosts that respond and support that.
     public void announce() {
         for (Share share : shares) {
-            var _ = local.peers().gather(local.view().catalog().presentHosts(share.host()::equals), ExpectedWrites.EXPECT,
-                    new ExpectedWrites.Request(share.volume().selector(), share.bytes()));
+            var _ = local.peers()
+                    .gather(
+                            local.view().catalog().presentHosts(share.host()::equals),
+                            ExpectedWrites.EXPECT,
+                            new ExpectedWrites.Request(share.volume().selector(), share.bytes()));
         }
     }
 }

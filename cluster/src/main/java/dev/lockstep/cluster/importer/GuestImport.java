@@ -63,10 +63,10 @@ public final class GuestImport {
     private final List<String> originals = new ArrayList<>();
     private final SpaceEstimate space = new SpaceEstimate();
 
-/// The name of the volume for each disk, by target.
-private final Map<String, String> names = new HashMap<>();
+    /// The name of the volume for each disk, by target.
+    private final Map<String, String> names = new HashMap<>();
 
-private String prefix = "";
+    private String prefix = "";
 
     private GuestImport(ClusterClient client, Virsh virsh, int replicas, Consumer<String> progress) {
         this.client = client;
@@ -162,16 +162,14 @@ private String prefix = "";
 
         MediaImport media = new MediaImport(client, virsh, replicas, progress);
         media.copy(before, live);
-planSpace(attached);
+        planSpace(attached);
         for (DomainDisk disk : attached) {
             copyAttached(disk);
         }
         Map<String, String> volumes = new HashMap<>();
         for (Map.Entry<String, OpenImage> image : images.entrySet()) {
             Gate source = image.getValue().connect(true);
-            volumes.put(
-                    image.getKey(),
-                    create(image.getKey(), source, planned(image.getKey())));
+            volumes.put(image.getKey(), create(image.getKey(), source, planned(image.getKey())));
         }
 
         DomainXml next = virsh.next();
@@ -213,25 +211,29 @@ planSpace(attached);
     }
 
     /// Rejects disks that do not fit into the pools together, before the first one is copied.
-private void planSpace(List<DomainDisk> attached) throws IOException, InterruptedException {
-for (DomainDisk disk : attached) {
-String info = virsh.run("domblkinfo", disk.target());
-long bytes = Virsh.number(info, "Capacity");
-long data = disk.discards() ? Math.min(bytes, Virsh.number(info, "Allocation")) : bytes;
-space.add(new Demand(freeName(disk.target()), data, bytes, replicas));
-}
-for (Map.Entry<String, OpenImage> image : images.entrySet()) {
-Gate source = image.getValue().connect(true);
-space.add(freeName(image.getKey()), source, Math.ceilDiv(source.size(), SECTOR_BYTES) * SECTOR_BYTES, replicas);
-}
-var _ = space.check(client, false, progress);
-}
+    private void planSpace(List<DomainDisk> attached) throws IOException, InterruptedException {
+        for (DomainDisk disk : attached) {
+            String info = virsh.run("domblkinfo", disk.target());
+            long bytes = Virsh.number(info, "Capacity");
+            long data = disk.discards() ? Math.min(bytes, Virsh.number(info, "Allocation")) : bytes;
+            space.add(new Demand(freeName(disk.target()), data, bytes, replicas));
+        }
+        for (Map.Entry<String, OpenImage> image : images.entrySet()) {
+            Gate source = image.getValue().connect(true);
+            space.add(
+                    freeName(image.getKey()),
+                    source,
+                    Math.ceilDiv(source.size(), SECTOR_BYTES) * SECTOR_BYTES,
+                    replicas);
+        }
+        var _ = space.check(client, false, progress);
+    }
 
-private Demand planned(String target) {
-return space.demand(Objects.requireNonNull(names.get(target)));
-}
+    private Demand planned(String target) {
+        return space.demand(Objects.requireNonNull(names.get(target)));
+    }
 
-private static void check(DomainXml next, List<DomainDisk> attached, boolean vhostUser) throws IOException {
+    private static void check(DomainXml next, List<DomainDisk> attached, boolean vhostUser) throws IOException {
         for (DomainDisk disk : attached) {
             if (disk.hasMirror()) {
                 throw new IOException("its disk %s has a block job; wait for its end".formatted(disk.target()));
@@ -281,7 +283,10 @@ private static void check(DomainXml next, List<DomainDisk> attached, boolean vho
         try {
             Files.write(copy, Files.readAllBytes(file));
             try (OpenImage image = ImportSource.open(copy.toString(), "raw")) {
-                nvram.moveTo(create("nvram", image.connect(true), new Demand(freeName("nvram"), Files.size(copy), Files.size(copy), replicas)));
+                nvram.moveTo(create(
+                        "nvram",
+                        image.connect(true),
+                        new Demand(freeName("nvram"), Files.size(copy), Files.size(copy), replicas)));
             }
         } finally {
             Files.delete(copy);
@@ -289,7 +294,7 @@ private static void check(DomainXml next, List<DomainDisk> attached, boolean vho
     }
 
     private String create(String target, Gate source, Demand volume) throws IOException, InterruptedException {
-progress.accept("copying %s to the volume %s".formatted(target, volume.name()));
+        progress.accept("copying %s to the volume %s".formatted(target, volume.name()));
         Consumer<String> lines = line -> progress.accept(target + ": " + line);
         return note(client.create(volume, null, export -> ImageCopy.run(source, target, export, lines)));
     }
@@ -319,7 +324,7 @@ progress.accept("copying %s to the volume %s".formatted(target, volume.name()));
             name = "%s-%s-%d".formatted(prefix, target, number);
         }
         names.put(target, name);
-return name;
+        return name;
     }
 
     /// Lists a new volume as unused, and returns its name.

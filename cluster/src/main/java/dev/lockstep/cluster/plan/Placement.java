@@ -34,7 +34,7 @@ public final class Placement {
 
     private BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom = (_, _) -> Optional.empty();
 
-public Placement(ClusterView view) {
+    public Placement(ClusterView view) {
         this.view = view;
         links = new Reachability(view);
         for (VolumeRecord volume : view.catalog().volumes().values()) {
@@ -44,11 +44,11 @@ public Placement(ClusterView view) {
     }
 
     /// Sets a further obstacle: why a host's pool cannot take the data of a volume.
-public void avoid(BiFunction<String, VolumeRecord, Optional<String>> obstacle) {
-lackOfRoom = obstacle;
-}
+    public void avoid(BiFunction<String, VolumeRecord, Optional<String>> obstacle) {
+        lackOfRoom = obstacle;
+    }
 
-/// Returns the sum of the sizes of a host's replicas.
+    /// Returns the sum of the sizes of a host's replicas.
     public long provisionedBytes(String host) {
         return provisionedBytes.getOrDefault(host, 0L);
     }
@@ -73,7 +73,8 @@ lackOfRoom = obstacle;
         if (!sources.isEmpty() && links.cutFrom(host.name()).containsAll(sources)) {
             return Optional.of("%s has no link to %s".formatted(host.name(), String.join(" or ", sources)));
         }
-        return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes()).or(() -> lackOfRoom.apply(host.name(), volume));
+        return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes())
+                .or(() -> lackOfRoom.apply(host.name(), volume));
     }
 
     /// Returns why a host cannot provision more bytes, as a clause that begins with its name.

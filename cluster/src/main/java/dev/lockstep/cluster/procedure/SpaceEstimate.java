@@ -31,18 +31,19 @@ public final class SpaceEstimate {
 
     /// Adds a new volume. Its source must stay open until [#check] has returned.
     public void add(String name, Gate source, long sizeBytes, int replicas) {
-try {
-add(new Demand(name, Delta.allocatedBytes(source, 0), sizeBytes, replicas));
-sources.put(name, source);
-} catch (BlockException _) {
-// The copy fails likewise, and reports the damage with its remedy.
-add(new Demand(name, 0, sizeBytes, replicas));
-}
+        try {
+            add(new Demand(name, Delta.allocatedBytes(source, 0), sizeBytes, replicas));
+            sources.put(name, source);
+        } catch (BlockException _) {
+            // The copy fails likewise, and reports the damage with its remedy.
+            add(new Demand(name, 0, sizeBytes, replicas));
+        }
     }
 
-    /// Calls [ClusterClient#planSpace]. A preallocated image or a block device reports its zeroes as data, so the sources
-    /// are read before a rejection counts.
-    public Optional<SpacePlan> check(ClusterClient client, boolean partial, Consumer<String> progress) throws IOException, InterruptedException {
+    /// Calls [ClusterClient#planSpace]. A preallocated image or a block device reports its zeroes as data, so the
+    /// sources are read before a rejection counts.
+    public Optional<SpacePlan> check(ClusterClient client, boolean partial, Consumer<String> progress)
+            throws IOException, InterruptedException {
         try {
             return client.planSpace(List.copyOf(demands.values()), partial);
         } catch (QmpException e) {

@@ -155,7 +155,7 @@ public final class ClusterService implements AutoCloseable {
         register(shutdown.commands());
         register(new HostEvents(host).commands());
         register(ReplicaSpace.commands(host));
-register(new SpaceCommands(host).commands());
+        register(new SpaceCommands(host).commands());
         register(List.of(ReplicaDeletion.command(host)));
         register(new VolumeCommands(host, creation, new VolumeObserver(host)).commands());
         VolumeDeletion deletion = new VolumeDeletion(host, creation, guests);

@@ -15,16 +15,16 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 
-/// Rejects a revert that could not complete, before it changes anything. 
+/// Rejects a revert that could not complete, before it changes anything.
 final class RevertCheck {
-    private static final String REMEDY = "add space, or delete the newer snapshots, which keep the data that the revert replaces";
+    private static final String REMEDY =
+            "add space, or delete the newer snapshots, which keep the data that the revert replaces";
 
     private final SnapshotHost host;
     private final ClusterView view;
     private final boolean zeroLost;
 
-    
-/// @param zeroLost whether the operator accepts zeroes in place of lost blocks
+    /// @param zeroLost whether the operator accepts zeroes in place of lost blocks
     RevertCheck(SnapshotHost host, ClusterView view, boolean zeroLost) {
         this.host = host;
         this.view = view;
@@ -32,26 +32,29 @@ final class RevertCheck {
     }
 
     /// Checks the revert of some volumes together, and announces its writes.
-void require(List<Snapshot> group) throws IOException, InterruptedException {
-Map<VolumeRecord, Long> written = new LinkedHashMap<>();
-for (Snapshot snapshot : group) {
-written.put(new SnapshotIndex(view.catalog()).requireVolume(snapshot), dataBytes(snapshot));
-}
-SpaceCheck space = SpaceCheck.of(host.local(), it -> written.keySet().stream().anyMatch(volume -> inSync(volume).contains(it)));
-for (Map.Entry<VolumeRecord, Long> volume : written.entrySet()) {
-for (String member : inSync(volume.getKey())) {
-space.require(member, volume.getKey(), SpaceCheck.Kind.REVERT, volume.getValue(), REMEDY);
-}
-}
-space.announce();
-}
+    void require(List<Snapshot> group) throws IOException, InterruptedException {
+        Map<VolumeRecord, Long> written = new LinkedHashMap<>();
+        for (Snapshot snapshot : group) {
+            written.put(new SnapshotIndex(view.catalog()).requireVolume(snapshot), dataBytes(snapshot));
+        }
+        SpaceCheck space = SpaceCheck.of(
+                host.local(),
+                it -> written.keySet().stream()
+                        .anyMatch(volume -> inSync(volume).contains(it)));
+        for (Map.Entry<VolumeRecord, Long> volume : written.entrySet()) {
+            for (String member : inSync(volume.getKey())) {
+                space.require(member, volume.getKey(), SpaceCheck.Kind.REVERT, volume.getValue(), REMEDY);
+            }
+        }
+        space.announce();
+    }
 
-private Set<String> inSync(VolumeRecord volume) {
-return view.membership(volume).map(Membership::inSync).orElse(Set.of());
-}
+    private Set<String> inSync(VolumeRecord volume) {
+        return view.membership(volume).map(Membership::inSync).orElse(Set.of());
+    }
 
-/// Returns what the revert to a snapshot allocates on each member, and rejects lost blocks.
-private long dataBytes(Snapshot snapshot) throws IOException, InterruptedException {
+    /// Returns what the revert to a snapshot allocates on each member, and rejects lost blocks.
+    private long dataBytes(Snapshot snapshot) throws IOException, InterruptedException {
         VolumeRecord volume = new SnapshotIndex(view.catalog()).requireVolume(snapshot);
         Copies copies = host.copies(view, volume);
         Collection<RevertNeeds> needs = ask(volume, snapshot, copies.holders(snapshot));
@@ -63,9 +66,9 @@ private long dataBytes(Snapshot snapshot) throws IOException, InterruptedExcepti
         }
         // Every member receives the writes of the primary, which may change.
         return needs.stream().mapToLong(RevertNeeds::spaceBytes).max().orElse(0);
-}
+    }
 
-/// Asks the holders of a snapshot, except those of an earlier release. They read their copies until one proves
+    /// Asks the holders of a snapshot, except those of an earlier release. They read their copies until one proves
     /// intact, which can replace the others during the revert.
     private List<RevertNeeds> ask(VolumeRecord volume, Snapshot snapshot, List<String> holders)
             throws IOException, InterruptedException {
@@ -76,7 +79,8 @@ private long dataBytes(Snapshot snapshot) throws IOException, InterruptedExcepti
                 if (Feature.SNAPSHOT_CONTROL.isOn(view, holder)) {
                     SnapshotCalls.RevertQuery query =
                             new SnapshotCalls.RevertQuery(volume.selector(), snapshot.id(), needs.isEmpty());
-                    needs.add(host.call(holder, SnapshotCalls.REVERT_NEEDS, query).needs());
+                    needs.add(
+                            host.call(holder, SnapshotCalls.REVERT_NEEDS, query).needs());
                 }
             } catch (IOException e) {
                 failures.add(" (%s: %s)".formatted(holder, e.getMessage()));
@@ -88,6 +92,4 @@ private long dataBytes(Snapshot snapshot) throws IOException, InterruptedExcepti
         }
         return needs;
     }
-
-    
 }

@@ -262,8 +262,8 @@ final class Reverts implements AutoCloseable {
         requireRestorable(before, Objects.requireNonNull(group.guest()));
         for (Snapshot snapshot : group.volumes()) {
             requireNoClients(before, snapshot);
-}
-new RevertCheck(host, before, zeroLost).require(group.volumes());
+        }
+        new RevertCheck(host, before, zeroLost).require(group.volumes());
         Intent intent = new Intent(group.id(), host.name(), Names.randomId());
         running.add(intent.token());
         try {

@@ -52,13 +52,15 @@ public record SnapshotIndex(Catalog catalog) {
     }
 
     /// Returns the snapshot from before a restore that has not completed; empty if there is none.
-public Optional<Snapshot> beforeRestore(VolumeRecord volume) {
-return of(volume).stream().filter(it -> it.owner() == Snapshot.Owner.RESTORE).findFirst();
-}
+    public Optional<Snapshot> beforeRestore(VolumeRecord volume) {
+        return of(volume).stream()
+                .filter(it -> it.owner() == Snapshot.Owner.RESTORE)
+                .findFirst();
+    }
 
-/// Describes a restore from a backup that has not completed; empty if there is none.
-Optional<Note> restoreNote(VolumeRecord volume) {
-return beforeRestore(volume)
+    /// Describes a restore from a backup that has not completed; empty if there is none.
+    Optional<Note> restoreNote(VolumeRecord volume) {
+        return beforeRestore(volume)
                 .map(it -> Note.of(
                         "a restore from a backup is under way or was interrupted, so it refuses clients; repeat the restore, or revert to %s and delete that snapshot"
                                 .formatted(it.fullName()),

@@ -302,8 +302,9 @@ public final class StatusBuilder {
         ProblemKind ofScrub = scrub.status().differingBytes() > 0 ? ProblemKind.DIFFERENCE : ProblemKind.SCRUB_OVERDUE;
         scrub.note().ifPresent(note -> symptoms.add(new Symptom(ofScrub, note)));
         boolean reverting = membership.flatMap(Membership::revertTo).isPresent();
-        boolean restoring = new SnapshotIndex(view.catalog()).beforeRestore(volume).isPresent();
-IntegrityReport integrity = new IntegrityReport(view, volume, reports);
+        boolean restoring =
+                new SnapshotIndex(view.catalog()).beforeRestore(volume).isPresent();
+        IntegrityReport integrity = new IntegrityReport(view, volume, reports);
         Optional<Note> loss = integrity.note();
         loss.ifPresent(note -> symptoms.add(new Symptom(ProblemKind.LOST_BLOCKS, note)));
         VolumeStatus status = new VolumeStatus(
@@ -345,7 +346,7 @@ IntegrityReport integrity = new IntegrityReport(view, volume, reports);
     /// Returns the health that clients experience, given that of the replicas.
     private static VolumeStatus.Health forClients(
             VolumeStatus.Health replicas, boolean refusesClients, boolean hasLostBlocks) {
-if (refusesClients) {
+        if (refusesClients) {
             return VolumeStatus.Health.UNAVAILABLE;
         }
         return hasLostBlocks && replicas == VolumeStatus.Health.HEALTHY ? VolumeStatus.Health.DEGRADED : replicas;

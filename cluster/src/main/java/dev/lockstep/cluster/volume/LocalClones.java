@@ -53,13 +53,13 @@ public final class LocalClones implements AutoCloseable {
     }
 
     /// Returns how much each replica of a clone copies from its snapshot.
-long dataBytes(Snapshot source) throws IOException {
-try (BlockDevice snapshot = snapshots.apply(source)) {
-return Delta.allocatedBytes(snapshot, 0);
-}
-}
+    long dataBytes(Snapshot source) throws IOException {
+        try (BlockDevice snapshot = snapshots.apply(source)) {
+            return Delta.allocatedBytes(snapshot, 0);
+        }
+    }
 
-Optional<LocalClone> find(String volume) {
+    Optional<LocalClone> find(String volume) {
         return Optional.ofNullable(running.get(volume));
     }
 

@@ -171,7 +171,8 @@ final class LocalReplica {
                 : null;
         if (found.isPresent() || volume.hosts().contains(host.name())) {
             if (found.isEmpty()) {
-                SpaceCheck.requireReplica(host, host.view(), volume, host.name()).announce();
+                SpaceCheck.requireReplica(host, host.view(), volume, host.name())
+                        .announce();
             }
             Pool.Replica files = found.isPresent() ? found.get() : host.pool().create(volume);
             // A volume has a limited number of members, and the list must have this host.
@@ -202,10 +203,10 @@ final class LocalReplica {
     }
 
     private Pool.Space spaceAt(VolumeRecord volume, Path file) {
-return host.pool().expectedWrites().available(volume, host.pool().spaceAt(file));
-}
+        return host.pool().expectedWrites().available(volume, host.pool().spaceAt(file));
+    }
 
-private void check(VolumeRecord volume) throws IOException, InterruptedException {
+    private void check(VolumeRecord volume) throws IOException, InterruptedException {
         MemberNode node = nodes.replica(name)
                 .orElseThrow(() -> new IOException(nodes.failure(name).orElse("it has stopped")));
         clones.check(volume);

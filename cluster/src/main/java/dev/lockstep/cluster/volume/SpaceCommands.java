@@ -44,12 +44,12 @@ public record SpaceCommands(LocalHost host) {
     public List<Command<?>> commands() {
         return List.of(
                 VolumeCalls.PLAN_SPACE.serve(it -> {
-try {
-return plan(it);
-} catch (IllegalArgumentException e) {
-throw new IOException(e.getMessage(), e);
-}
-}),
+                    try {
+                        return plan(it);
+                    } catch (IllegalArgumentException e) {
+                        throw new IOException(e.getMessage(), e);
+                    }
+                }),
                 ExpectedWrites.EXPECT.perform(this::expect),
                 ExpectedWrites.EXCLUDE.perform(this::exclude));
     }
@@ -60,7 +60,11 @@ throw new IOException(e.getMessage(), e);
         }
         HostCalls.awaitLeases(host, _ -> true);
         // A host that has just died keeps its lease for a few seconds.
-        Map<String, HostReport> reports = host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(request.volumes().getFirst().name()));
+        Map<String, HostReport> reports = host.peers()
+                .gather(
+                        HostCalls.online(host),
+                        HostCalls.REPORT,
+                        new HostCalls.Report(request.volumes().getFirst().name()));
         ClusterView view = HostReport.confirm(host.view(), reports);
         SpaceCheck space = SpaceCheck.of(host, reports::containsKey);
         List<Shortage> shortages = new ArrayList<>();
@@ -82,7 +86,8 @@ throw new IOException(e.getMessage(), e);
     }
 
     /// Returns the replicas that lack space, and throws unless the others suffice for writes.
-    private static List<Shortage> overwrite(ClusterView view, SpaceCheck space, VolumeRecord volume, long dataBytes) throws IOException {
+    private static List<Shortage> overwrite(ClusterView view, SpaceCheck space, VolumeRecord volume, long dataBytes)
+            throws IOException {
         List<Shortage> shortages = new ArrayList<>();
         List<String> taking = new ArrayList<>();
         for (String member : view.catalog().presentNames(it -> space.knows(it) && view.needs(it, volume))) {
@@ -94,7 +99,9 @@ throw new IOException(e.getMessage(), e);
                 taking.add(member);
             }
         }
-        boolean suffice = view.membership(volume).filter(it -> taking.stream().filter(it.inSync()::contains).count() >= it.minimum()).isPresent();
+        boolean suffice = view.membership(volume)
+                .filter(it -> taking.stream().filter(it.inSync()::contains).count() >= it.minimum())
+                .isPresent();
         if (!suffice && !shortages.isEmpty()) {
             throw shortages.getFirst().rejection();
         }
@@ -103,8 +110,12 @@ throw new IOException(e.getMessage(), e);
 
     private String leaveOut(Shortage shortage) throws IOException, InterruptedException {
         try {
-            var _ = host.peers().call(shortage.host(), ExpectedWrites.EXCLUDE,
-                    new ExpectedWrites.Request(shortage.volume().selector(), Kind.RESTORE.spaceBytes(shortage.dataBytes())));
+            var _ = host.peers()
+                    .call(
+                            shortage.host(),
+                            ExpectedWrites.EXCLUDE,
+                            new ExpectedWrites.Request(
+                                    shortage.volume().selector(), Kind.RESTORE.spaceBytes(shortage.dataBytes())));
         } catch (IOException _) {
             // The restore would fill that host's pool.
             throw shortage.rejection();
@@ -114,7 +125,8 @@ throw new IOException(e.getMessage(), e);
     }
 
     /// Returns the number of replicas of each new volume. The first volumes must leave space for the last.
-    private static Map<String, Integer> placeAll(ClusterView view, SpaceCheck space, List<Demand> fresh, boolean partial) throws IOException {
+    private static Map<String, Integer> placeAll(
+            ClusterView view, SpaceCheck space, List<Demand> fresh, boolean partial) throws IOException {
         for (int most = VolumeRecord.REPLICAS_MAX; ; most--) {
             try {
                 return place(view, space.copy(), fresh, most, partial);
@@ -126,19 +138,33 @@ throw new IOException(e.getMessage(), e);
         }
     }
 
-    private static Map<String, Integer> place(ClusterView view, SpaceCheck space, List<Demand> fresh, int most, boolean partial) throws IOException {
+    private static Map<String, Integer> place(
+            ClusterView view, SpaceCheck space, List<Demand> fresh, int most, boolean partial) throws IOException {
         Placement placement = new Placement(view);
         Map<String, Integer> counts = new TreeMap<>();
         for (Demand demand : fresh) {
-            long wanted = demand.replicas() > 0 ? demand.replicas() : VolumeRecord.defaultReplicas(view.catalog().presentHosts().size());
-            VolumeRecord empty = new VolumeRecord(demand.name(), Names.randomId(), demand.size(), (int) Math.min(most, wanted), List.of(), Set.of(), null, null);
+            long wanted = demand.replicas() > 0
+                    ? demand.replicas()
+                    : VolumeRecord.defaultReplicas(view.catalog().presentHosts().size());
+            VolumeRecord empty = new VolumeRecord(
+                    demand.name(),
+                    Names.randomId(),
+                    demand.size(),
+                    (int) Math.min(most, wanted),
+                    List.of(),
+                    Set.of(),
+                    null,
+                    null);
             placement.avoid((member, it) -> space.obstacle(member, it, Kind.COPY, demand.data()));
             VolumeRecord volume = placement.fill(empty);
             // The creation decides about the hosts that could not take even an empty volume.
             int least = partial ? 1 : new Placement(view).fill(empty).hosts().size();
             if (volume.hosts().size() < least) {
                 throw new IOException("too few hosts can take the volume %s (%s); add hosts or space%s"
-                        .formatted(demand.name(), placement.obstacles(volume), least > 1 ? ", or pass a lower --replicas" : ""));
+                        .formatted(
+                                demand.name(),
+                                placement.obstacles(volume),
+                                least > 1 ? ", or pass a lower --replicas" : ""));
             }
             volume.hosts().forEach(it -> space.add(it, volume, Kind.COPY, demand.data()));
             counts.put(demand.name(), volume.hosts().size());
@@ -148,17 +174,28 @@ throw new IOException(e.getMessage(), e);
 
     private void expect(ExpectedWrites.Request request) throws IOException, InterruptedException {
         VolumeRecord volume = host.view().catalog().select(request.volume());
-        host.pool().expectedWrites().expect(volume, host.pool().usedBytes(volume) + request.bytes(), () -> isBeingWritten(host.view(), volume));
+        host.pool()
+                .expectedWrites()
+                .expect(
+                        volume,
+                        host.pool().usedBytes(volume) + request.bytes(),
+                        () -> isBeingWritten(host.view(), volume));
     }
 
     /// Whether this host's replica is being imported, cloned, restored, reverted or built.
     private boolean isBeingWritten(ClusterView view, VolumeRecord volume) {
-        return view.catalog().current(volume)
+        return view.catalog()
+                .current(volume)
                 .filter(it -> it.hosts().contains(host.name()))
                 .filter(it -> it.origin() != null
-                        || Clone.of(view.catalog(), it).filter(clone -> clone.filling().contains(host.name())).isPresent()
+                        || Clone.of(view.catalog(), it)
+                                .filter(clone -> clone.filling().contains(host.name()))
+                                .isPresent()
                         || new SnapshotIndex(view.catalog()).beforeRestore(it).isPresent()
-                        || view.membership(it).filter(members -> members.revertTo().isPresent() || !members.inSync().contains(host.name())).isPresent())
+                        || view.membership(it)
+                                .filter(members -> members.revertTo().isPresent()
+                                        || !members.inSync().contains(host.name()))
+                                .isPresent())
                 .isPresent();
     }
 
@@ -166,7 +203,16 @@ throw new IOException(e.getMessage(), e);
     private void exclude(ExpectedWrites.Request request) throws IOException, InterruptedException {
         Catalog catalog = host.store().refresh().catalog();
         VolumeRecord volume = catalog.select(request.volume());
-        Snapshot kept = new SnapshotIndex(catalog).beforeRestore(volume).orElseThrow(() -> new IOException("%s is not being restored".formatted(volume.name())));
-        host.pool().expectedWrites().exclude(volume, request.bytes(), () -> new SnapshotIndex(host.view().catalog()).find(volume, kept.id()).isPresent());
+        Snapshot kept = new SnapshotIndex(catalog)
+                .beforeRestore(volume)
+                .orElseThrow(() -> new IOException("%s is not being restored".formatted(volume.name())));
+        host.pool()
+                .expectedWrites()
+                .exclude(
+                        volume,
+                        request.bytes(),
+                        () -> new SnapshotIndex(host.view().catalog())
+                                .find(volume, kept.id())
+                                .isPresent());
     }
 }

@@ -95,7 +95,12 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
             throw new IOException("a read-only volume needs content; pass `import`");
         }
         String id = creation.begin(
-                request.name(), request.size(), replicas == null ? null : count(replicas), null, request.sha256(), Objects.requireNonNullElse(request.data(), 0L));
+                request.name(),
+                request.size(),
+                replicas == null ? null : count(replicas),
+                null,
+                request.sha256(),
+                Objects.requireNonNullElse(request.data(), 0L));
         if (!request.importing()) {
             creation.end(request.name(), id);
         } else if (caller != null) {
@@ -137,8 +142,10 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
 
     private void resize(Resize request) throws IOException, InterruptedException {
         // A restore grows its volume while that is unavailable to other clients.
-boolean isRestored = new SnapshotIndex(host.store().refresh().catalog()).refusal(request.name()).isPresent();
-VolumeStatus before = observer.awaitFailover(request.name());
+        boolean isRestored = new SnapshotIndex(host.store().refresh().catalog())
+                .refusal(request.name())
+                .isPresent();
+        VolumeStatus before = observer.awaitFailover(request.name());
         if (isRestored ? before.primary() == null : before.health() == VolumeStatus.Health.UNAVAILABLE) {
             throw new IOException("it is unavailable; see `lockstep volume status`");
         }

@@ -62,8 +62,13 @@ public final class VolumeCreation implements AutoCloseable {
     /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
     /// @param sha256 see [VolumeRecord#sha256]
     /// @param dataBytes how much is about to be copied into it
-String begin(
-            String name, long sizeBytes, @Nullable Integer replicas, @Nullable Snapshot source, @Nullable String sha256, long dataBytes)
+    String begin(
+            String name,
+            long sizeBytes,
+            @Nullable Integer replicas,
+            @Nullable Snapshot source,
+            @Nullable String sha256,
+            long dataBytes)
             throws IOException, InterruptedException {
         // A host that is down delays the command only if the others may be too few.
         int wanted = replicas != null ? replicas : VolumeRecord.REPLICAS_DEFAULT;
@@ -73,12 +78,26 @@ String begin(
             Map<String, HostReport> reports =
                     host.peers().gather(HostCalls.online(host), HostCalls.REPORT, new HostCalls.Report(name));
             SpaceCheck space = SpaceCheck.of(host, it -> dataBytes > 0 && reports.containsKey(it));
-try {
-String created = begin(name, true, (view, id) -> place(HostReport.confirm(view, reports), name, id, sizeBytes, replicas, source, sha256,
-(member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
-host.view().catalog().volume(name, created).ifPresent(volume -> volume.hosts().forEach(it -> space.add(it, volume, SpaceCheck.Kind.COPY, dataBytes)));
-space.announce();
-return created;
+            try {
+                String created = begin(
+                        name,
+                        true,
+                        (view, id) -> place(
+                                HostReport.confirm(view, reports),
+                                name,
+                                id,
+                                sizeBytes,
+                                replicas,
+                                source,
+                                sha256,
+                                (member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
+                host.view()
+                        .catalog()
+                        .volume(name, created)
+                        .ifPresent(volume ->
+                                volume.hosts().forEach(it -> space.add(it, volume, SpaceCheck.Kind.COPY, dataBytes)));
+                space.announce();
+                return created;
             } catch (HostLostException e) {
                 if (attempt == ATTEMPTS) {
                     throw e;
@@ -94,7 +113,9 @@ return created;
             long sizeBytes,
             @Nullable Integer replicas,
             @Nullable Snapshot source,
-            @Nullable String sha256, BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom) throws IOException {
+            @Nullable String sha256,
+            BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom)
+            throws IOException {
         if (sha256 != null) {
             Feature.READ_ONLY_VOLUMES.require(view);
         }
@@ -102,7 +123,7 @@ return created;
                 ? replicas
                 : VolumeRecord.defaultReplicas(view.catalog().presentHosts().size());
         Placement placement = new Placement(view);
-placement.avoid(lackOfRoom);
+        placement.avoid(lackOfRoom);
         VolumeRecord volume = placement.fill(new VolumeRecord(
                 name,
                 id,

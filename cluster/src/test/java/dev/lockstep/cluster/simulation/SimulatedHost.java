@@ -219,11 +219,11 @@ public final class SimulatedHost {
     }
 
     /// Sets the space that other files take in the pool, which has 64 MiB.
-public void occupy(long bytes) {
-pool.setOtherBytes(bytes);
-}
+    public void occupy(long bytes) {
+        pool.setOtherBytes(bytes);
+    }
 
-public void setDisk(SimulatedPool.Condition next) {
+    public void setDisk(SimulatedPool.Condition next) {
         if (next != pool.condition()) {
             Simulator.current().log("the disk of %s is %s".formatted(name, next));
             pool.setCondition(next);

@@ -36,7 +36,7 @@ public final class SimulatedPool implements Pool {
     private final Notifier changed = new Notifier();
     private Condition condition = Condition.WORKING;
     private int replicas;
-private long otherBytes;
+    private long otherBytes;
 
     /// The saved catalog. It is written to its file only before that is read, because most versions never are.
     private Optional<Catalog> saved = Optional.empty();
@@ -54,11 +54,11 @@ private long otherBytes;
     }
 
     /// Sets the space that other files take.
-void setOtherBytes(long bytes) {
-otherBytes = bytes;
-}
+    void setOtherBytes(long bytes) {
+        otherBytes = bytes;
+    }
 
-public Condition condition() {
+    public Condition condition() {
         return condition;
     }
 
@@ -145,7 +145,8 @@ public Condition condition() {
     private Space space(Condition now) {
         Space empty = new Space(TOTAL_BYTES, TOTAL_BYTES);
         return new Space(
-                TOTAL_BYTES, now == Condition.FULL ? empty.reserveBytes() / 4 : TOTAL_BYTES - otherBytes - replicas * REPLICA_BYTES);
+                TOTAL_BYTES,
+                now == Condition.FULL ? empty.reserveBytes() / 4 : TOTAL_BYTES - otherBytes - replicas * REPLICA_BYTES);
     }
 
     @Override

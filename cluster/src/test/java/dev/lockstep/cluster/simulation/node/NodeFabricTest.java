@@ -61,9 +61,9 @@ final class NodeFabricTest {
         List<String> trace = new ArrayList<>();
         try {
             Simulator.run(seed, trace::add, () -> {
-var _ = SimulatedFiles.install();
-history.run(new World(Files.createTempDirectory(directory, "pools")));
-});
+                var _ = SimulatedFiles.install();
+                history.run(new World(Files.createTempDirectory(directory, "pools")));
+            });
         } catch (AssertionError e) {
             throw new AssertionError(e.getMessage() + "\n" + String.join("\n", trace), e);
         }

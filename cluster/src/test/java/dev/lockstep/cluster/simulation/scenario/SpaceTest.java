@@ -63,16 +63,27 @@ class SpaceTest {
     }
 
     /// Backs up a disk whose bytes are all 7, and restores it as the volume.
-    private static void restore(VolumeSite cluster, int bytes, Consumer<String> progress) throws IOException, InterruptedException {
+    private static void restore(VolumeSite cluster, int bytes, Consumer<String> progress)
+            throws IOException, InterruptedException {
         Location location = Location.parse(cluster.site().shared().toString(), null);
         try (Repository repository = Repository.open(location, Repository.Access.CREATE, null)) {
             SnapshotBackup.Disk disk = new SnapshotBackup.Disk(VOLUME, VOLUME, image(bytes, 7), null, null);
-            var _ = new SnapshotBackup(Names.randomId(), Time.now(), List.of(disk), Map.of(), false).writeTo(repository, _ -> {});
+            var _ = new SnapshotBackup(Names.randomId(), Time.now(), List.of(disk), Map.of(), false)
+                    .writeTo(repository, _ -> {});
             Manifest.Backup backup = repository.manifest().backups().getLast();
-            new ClusterRestore(cluster.on("alpha"), cluster.site().host("alpha").network(), repository, backup, true, progress).volume(backup.disks().getFirst(), VOLUME);
+            new ClusterRestore(
+                            cluster.on("alpha"),
+                            cluster.site().host("alpha").network(),
+                            repository,
+                            backup,
+                            true,
+                            progress)
+                    .volume(backup.disks().getFirst(), VOLUME);
         }
         try (BlockDevice volume = cluster.open("bravo")) {
-            assertEquals(OptionalLong.empty(), new Comparison(new Gate(image(bytes, 7)), new Gate(volume), bytes, CopyOptions.DEFAULT).run());
+            assertEquals(
+                    OptionalLong.empty(),
+                    new Comparison(new Gate(image(bytes, 7)), new Gate(volume), bytes, CopyOptions.DEFAULT).run());
         }
     }
 
@@ -83,7 +94,9 @@ class SpaceTest {
     @Test
     void a_restore_needs_space_only_for_what_differs_and_changes_nothing_without_it() throws IOException {
         VolumeSite.run(3, cluster -> {
-            cluster.create(3).stream().skip(1).forEach(it -> cluster.site().host(it).occupy(NEARLY_FULL));
+            cluster.create(3).stream()
+                    .skip(1)
+                    .forEach(it -> cluster.site().host(it).occupy(NEARLY_FULL));
             assertRejected("whose pool has room for 64", () -> restore(cluster, MIB, _ -> {}));
             assertEquals(0, snapshots(cluster).length);
             try (BlockDevice disk = cluster.open("alpha")) {
@@ -111,7 +124,10 @@ class SpaceTest {
                 if (index == 0) {
                     cluster.site().host(full).occupy(0);
                 } else {
-                    var _ = cluster.on("alpha").call(SnapshotCalls.DELETE, new SnapshotCalls.Delete(VOLUME + "@" + snapshots(cluster)[0].name(), false));
+                    var _ = cluster.on("alpha")
+                            .call(
+                                    SnapshotCalls.DELETE,
+                                    new SnapshotCalls.Delete(VOLUME + "@" + snapshots(cluster)[0].name(), false));
                 }
                 var _ = cluster.awaitVolume("alpha", VolumeStatus::settled);
             });
@@ -137,9 +153,11 @@ class SpaceTest {
     void an_interrupted_restore_shows_as_unavailable_and_can_be_repeated_with_a_larger_disk() throws IOException {
         VolumeSite.run(3, cluster -> {
             var _ = cluster.create(3);
-            assertThrows(CancellationException.class, () -> restore(cluster, MIB, _ -> {
-                throw new CancellationException();
-            }));
+            assertThrows(
+                    CancellationException.class,
+                    () -> restore(cluster, MIB, _ -> {
+                        throw new CancellationException();
+                    }));
             assertEquals(Health.UNAVAILABLE, cluster.on("alpha").volume(VOLUME).health());
             restore(cluster, 2 * MIB, _ -> {});
             var _ = cluster.awaitVolume("alpha", it -> it.health() == Health.HEALTHY);
@@ -156,12 +174,19 @@ class SpaceTest {
             SpaceEstimate space = new SpaceEstimate();
             space.add("one", new Gate(image(6 * MIB, 1)), 6L * MIB, 3);
             space.add("zeroes", new Gate(image(6 * MIB, 0)), 6L * MIB, 3);
-            assertEquals(Map.of("one", 3, "zeroes", 3), space.check(client, false, _ -> {}).orElseThrow().replicas());
+            assertEquals(
+                    Map.of("one", 3, "zeroes", 3),
+                    space.check(client, false, _ -> {}).orElseThrow().replicas());
             Demand one = space.demand("one");
-            assertRejected("the volume two", () -> client.planSpace(List.of(one, new Demand("two", one.data(), one.size(), 3)), false));
+            assertRejected(
+                    "the volume two",
+                    () -> client.planSpace(List.of(one, new Demand("two", one.data(), one.size(), 3)), false));
 
             VolumeCalls.CloneVolume clone = new VolumeCalls.CloneVolume("copy", "vm1@s", null, null);
-            var _ = client.create(one, null, _ -> assertRejected("copies that are under way", () -> client.call(VolumeCalls.CLONE, clone)));
+            var _ = client.create(
+                    one,
+                    null,
+                    _ -> assertRejected("copies that are under way", () -> client.call(VolumeCalls.CLONE, clone)));
             var _ = client.call(VolumeCalls.CLONE, clone);
         });
     }
