@@ -11,6 +11,7 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
@@ -22,7 +23,10 @@ public final class SimulatedMounts implements MountServerLink {
     /// By the claim's ID.
     private final Map<String, ClaimedDisk> disks = new TreeMap<>();
 
-    /// What each freeze does before it returns.
+    /// The volume's name for each claim's ID.
+private final Map<String, String> volumes = new TreeMap<>();
+
+/// What each freeze does before it returns.
     private Task.Action onFreeze = () -> {};
 
     private boolean frozen;
@@ -37,6 +41,7 @@ public final class SimulatedMounts implements MountServerLink {
             VolumeClaim claim = client.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(volume, null, force));
             ClaimedDisk disk = new ClaimedDisk(claim, host::client, host.network(), Site.EXPORT);
             disks.put(claim.id(), disk);
+volumes.put(claim.id(), volume);
             disk.start();
             return disk;
         }
@@ -51,7 +56,12 @@ public final class SimulatedMounts implements MountServerLink {
         }
     }
 
-    public void onFreeze(Task.Action action) {
+    /// Returns the disks of a volume, including those that have failed or are still connecting.
+public List<ClaimedDisk> disks(String volume) {
+return disks.entrySet().stream().filter(it -> volume.equals(volumes.get(it.getKey()))).map(Map.Entry::getValue).toList();
+}
+
+public void onFreeze(Task.Action action) {
         onFreeze = action;
     }
 

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.simulation.history;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.Problem;
+import dev.lockstep.cluster.ProblemKind;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.call.Call;
@@ -12,7 +13,9 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.Scratch;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
@@ -92,7 +95,11 @@ final class AdviceFollower {
                 .filter(known ->
                         status.hosts().stream().noneMatch(it -> it.name().equals(known.name())))
                 .forEach(known -> startHost(site.host(known.name())));
-        List<Problem.Choice> choices = status.problems().stream()
+        // The warnings on backups name the repository's error in their text.
+if (status.problems().stream().anyMatch(it -> it.cause() == ProblemKind.ofSchedule(Schedule.BACKUP))) {
+moves.faults().repairRepository();
+}
+List<Problem.Choice> choices = status.problems().stream()
                 .filter(it -> it.severity() != Problem.Severity.NOTICE)
                 .flatMap(it -> it.advice().stream())
                 .distinct()
@@ -152,7 +159,16 @@ final class AdviceFollower {
             case MOVE_VOLUME -> operator.call(VolumeCalls.MOVE, new VolumeCalls.Move(volume, host.name(), null));
             case KEEP_ONE_REPLICA -> operator.call(VolumeCalls.SET, new VolumeCalls.Settings(volume, 1L, null, null));
             case REPAIR_VOLUME -> moves.volumes().verify(volume, true, operator.any(repairSources(volume)));
-            case DELETE_SNAPSHOT -> moves.snapshots().delete(snapshot(advice));
+            case RESTORE_VOLUME -> {
+moves.faults().repairRepository();
+Target subject = ledger.catalog().guestOf(volume).map(Target::guest).orElse(Target.volume(volume));
+moves.backups().restore(subject, subject.name(), _ -> {});
+}
+case REMOUNT_VOLUME -> {
+moves.mounts().unmount(host, volume);
+moves.mounts().mount(ledger.view().volume(volume), advice.force());
+}
+case DELETE_SNAPSHOT -> moves.snapshots().delete(snapshot(advice));
             case RAISE_SNAPSHOT_LIMIT -> moves.snapshots().limit(volume, 0, 0);
             case REVERT_SNAPSHOT -> moves.snapshots().revert(snapshot(advice));
             case RUN_SCHEDULE -> {

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.simulation.history;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
@@ -17,13 +18,15 @@ import org.junit.jupiter.api.Timeout;
 @Slow
 class ClusterSimulationTest {
     /// The first history of seed 1 is history 1. Each batch of `it/runs.txt` has other histories.
-    private static final long FIRST =
+    static final long FIRST =
             1 + (Seeds.get() - 1) * 1_000_000 + (Long.getLong("lockstep.batch", 1) - 1) * 100_000;
 
     /// The rarest move succeeds in about 2 % of the histories, so a smaller batch may lack it by chance.
     private static final int HISTORIES_FOR_ALL_MOVES = 1000;
 
-    private static void assertAllPass(List<Outcome> outcomes) {
+    private static final int HISTORIES_FOR_ALL_RECOVERIES = 200;
+
+private static void assertAllPass(List<Outcome> outcomes) {
         assertEquals(
                 "",
                 outcomes.stream()
@@ -47,14 +50,16 @@ class ClusterSimulationTest {
     void random_histories_keep_the_invariants() throws Exception {
         List<Outcome> outcomes = HistoryProcess.runInParallel(FIRST, Rounds.of("lockstep.clusterHistories", 200));
         assertAllPass(outcomes);
-        if (outcomes.size() < HISTORIES_FOR_ALL_MOVES) {
-            return;
-        }
+        if (outcomes.size() < HISTORIES_FOR_ALL_RECOVERIES) {
+return;
+}
+assertTrue(outcomes.stream().filter(it -> it.moves().contains("restore")).count() >= outcomes.size() / 8, "Too few restores succeed");
+String required = outcomes.size() < HISTORIES_FOR_ALL_MOVES ? CrashMoves.PREFIX : "";
         Set<String> moves = outcomes.stream().flatMap(it -> it.moves().stream()).collect(Collectors.toSet());
         assertEquals(
                 List.of(),
                 moves.stream()
-                        .filter(it -> it.startsWith("-") && !moves.contains(it.substring(1)))
+                        .filter(it -> it.startsWith("-" + required) && !moves.contains(it.substring(1)))
                         .toList(),
                 "These moves never succeed");
     }

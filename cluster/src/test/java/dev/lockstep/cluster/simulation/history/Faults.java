@@ -9,6 +9,7 @@ import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.simulation.SimulatedFileServer;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Simulator;
@@ -71,7 +72,8 @@ final class Faults {
                 new Move("cut a link", 2, this::cutLinks),
                 new Move("break a disk", 3, this::breakDisk),
                 new Move("corrupt a replica", 1, this::corrupt),
-                new Move("break libvirt", 1, this::breakLibvirt),
+                new Move("break the repository", 2, this::breakRepository),
+new Move("break libvirt", 1, this::breakLibvirt),
                 new Move(
                         "stop etcd",
                         1,
@@ -175,7 +177,22 @@ final class Faults {
         site.nodes().corrupt(operator.any(volume.hosts()), volume.name(), Operator.VOLUME_BYTES - 4096);
     }
 
-    private void breakLibvirt() throws IOException {
+    SimulatedFileServer repository() {
+return site.fileServer(site.shared());
+}
+
+void breakRepository() {
+SimulatedFileServer.Condition fault = List.of(SimulatedFileServer.Condition.SLOW, SimulatedFileServer.Condition.FULL, SimulatedFileServer.Condition.HUNG).get(operator.below(3));
+operator.log("the repository is %s", fault);
+repository().setLatency(Duration.ofMillis(20 + operator.below(500)));
+during(() -> repository().setCondition(fault), this::repairRepository);
+}
+
+void repairRepository() {
+repository().setCondition(SimulatedFileServer.Condition.WORKING);
+}
+
+private void breakLibvirt() throws IOException {
         FakeLibvirt libvirt = operator.anyHost().libvirt();
         List<Consumer<Boolean>> faults =
                 List.of(libvirt::setFailsStarts, libvirt::setFailsMigrations, broken -> libvirt.setAvailable(!broken));
@@ -285,7 +302,7 @@ final class Faults {
     /// Repairs all faults, and returns a status in which nothing needs attention.
     ///
     /// @throws IOException if the cluster does not reach that by itself
-    private ClusterStatus settle() throws IOException, InterruptedException {
+    ClusterStatus settle() throws IOException, InterruptedException {
         repairAll();
         Deadline deadline = Deadline.after(Duration.ofSeconds(20));
         for (int clean = 0; deadline.pause(Duration.ofSeconds(2)); ) {
@@ -309,7 +326,8 @@ final class Faults {
 
     void repairAll() throws InterruptedException {
         stop();
-        site.topology().repairLinks();
+repairRepository();
+site.topology().repairLinks();
         site.etcd().setAvailable(true);
         site.etcd().setAlarm(false);
         for (SimulatedHost host : site.hosts()) {

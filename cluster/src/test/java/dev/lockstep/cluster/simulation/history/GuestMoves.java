@@ -22,6 +22,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -70,9 +71,14 @@ final class GuestMoves {
                 .toList();
     }
 
-    private String anyGuest() throws IOException {
-        return operator.any(names(ledger.catalog()));
-    }
+    String anyGuest() throws IOException, InterruptedException {
+return operator.anyOrCreate(() -> names(ledger.catalog()), this::add);
+}
+
+/// Returns any of a guest's disks that the ledger follows.
+VolumeRecord diskOf(String guest) throws IOException {
+return operator.any(ledger.dataVolumes().stream().filter(it -> !it.isReadOnly() && ledger.catalog().guestOf(it.name()).equals(Optional.of(guest))).toList());
+}
 
     /// Each boot writes to its disks, and reads them back. A volume's name means what it meant at the boot.
     private Workload boot(FakeInstance instance) {
@@ -100,7 +106,7 @@ final class GuestMoves {
                 .filter(it -> !names(ledger.catalog()).contains(it))
                 .toList());
         Domains domain = Domains.of(
-                name, Site.SOCKET, List.of(operator.any(volumes.freeVolumes()).name()));
+                name, Site.SOCKET, List.of(volumes.anyFree().name()));
         if (operator.oneIn(2)) {
             for (String firmware : List.of(name + "-tpm", name + "-nvram")) {
                 if (!ledger.catalog().volumes().containsKey(firmware)) {
@@ -132,7 +138,7 @@ final class GuestMoves {
         }
     }
 
-    private void migrate() throws IOException, InterruptedException {
+    void migrate() throws IOException, InterruptedException {
         String to = operator.oneIn(2) ? null : operator.anyHost().name();
         GuestStatus migrated =
                 operator.call(GuestCalls.MIGRATE, new GuestCalls.Migrate(anyGuest(), to, TIMEOUT_SECONDS));

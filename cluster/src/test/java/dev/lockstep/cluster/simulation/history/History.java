@@ -29,7 +29,7 @@ import java.util.random.RandomGenerator;
 /// One random history. An operator runs commands while faults happen. Then the faults stop, the operator follows the
 /// status's advice, and all data is read back.
 final class History {
-    private static final int MOVES = 24;
+    private static final int MOVES = 20;
 
     /// How often rebalancing may try a host whose disk keeps failing, in one history.
     private static final int FAILED_MOVES_MAX = 3;
@@ -58,7 +58,7 @@ final class History {
     }
 
     /// @param outcomes receives the name of each move that succeeds, and with a `-` before it of each that is tried
-    void run(Set<String> outcomes) throws IOException, InterruptedException {
+    void run(long seed, Set<String> outcomes) throws IOException, InterruptedException {
         var _ = operator.call(
                 ClusterCalls.SET,
                 new ClusterCalls.Settings(15L, operator.oneIn(3) ? 120L : null, null, null, true, 5L));
@@ -72,9 +72,11 @@ final class History {
         for (String name : SnapshotMoves.NAMES.subList(0, operator.below(3))) {
             moves.snapshots().create(name);
         }
-        List<Move> chosen = moves.choose(operator);
+        List<List<Move>> subjects = moves.bySubject(operator);
+List<Move> openings = Moves.openings(subjects, seed);
+List<Move> chosen = Moves.choose(subjects, operator);
         for (int count = 0, tries = 0; count < MOVES && tries < 5 * MOVES && !chosen.isEmpty(); count++, tries++) {
-            Move move = operator.any(chosen);
+            Move move = tries < openings.size() ? openings.get(tries) : operator.any(chosen);
             operator.log("MOVE %s", move.name());
             try {
                 outcomes.add("-" + move.name());
@@ -153,7 +155,10 @@ final class History {
 
     private void checkData() throws InterruptedException {
         for (VolumeRecord volume : ledger.dataVolumes()) {
-            read(volume.name(), () -> operator.check(volume), () -> true);
+            read(volume.name(), () -> {
+moves.mounts().release(volume.name());
+operator.check(volume);
+}, () -> true);
         }
         for (Snapshot snapshot : ledger.snapshots()) {
             if (Ledger.holdsBlocks(snapshot.volume())) {

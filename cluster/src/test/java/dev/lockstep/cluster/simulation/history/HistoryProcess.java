@@ -3,6 +3,7 @@ package dev.lockstep.cluster.simulation.history;
 import dev.lockstep.cluster.simulation.Scratch;
 import dev.lockstep.cluster.simulation.Simulator;
 import java.io.BufferedReader;
+import java.io.File;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.io.PrintStream;
@@ -33,7 +34,9 @@ import org.jspecify.annotations.Nullable;
 final class HistoryProcess {
     private static final Path TRACES = Path.of("target", "histories");
 
-    /// The virtual time after which a history counts as hung.
+    private static final String UNTIL_FAILURE = "lockstep.untilFailure";
+
+/// The virtual time after which a history counts as hung.
     private static final Duration LIMIT = Duration.ofHours(6);
 
     /// The fewest histories that are worth the warm-up of another JVM.
@@ -66,6 +69,13 @@ final class HistoryProcess {
 
     /// Runs the histories with consecutive seeds, with this JVM's options.
     static List<Outcome> run(long first, int count) throws IOException, InterruptedException {
+return run(first, count, null);
+}
+
+/// Runs the histories with consecutive seeds.
+///
+/// @param faulty a directory of classes that replace the product's. The first failure then ends the run
+static List<Outcome> run(long first, int count, @Nullable Path faulty) throws IOException, InterruptedException {
         List<String> command = new ArrayList<>(
                 List.of(Path.of(System.getProperty("java.home"), "bin", "java").toString()));
         command.addAll(ManagementFactory.getRuntimeMXBean().getInputArguments());
@@ -76,7 +86,9 @@ final class HistoryProcess {
                 "-Djdk.trackAllThreads=false",
                 "-Dorg.slf4j.simpleLogger.showThreadName=false",
                 "-Dorg.slf4j.simpleLogger.showLogName=false",
-                "-cp",
+                "-D%s=%s".formatted(UNTIL_FAILURE, faulty != null),
+"-cp",
+(faulty == null ? "" : faulty + File.pathSeparator) +
                 System.getProperty("java.class.path"),
                 HistoryProcess.class.getName()));
         LongStream.range(first, first + count).mapToObj(Long::toString).forEach(command::add);
@@ -89,7 +101,7 @@ final class HistoryProcess {
                     .map(fields ->
                             new Outcome(Long.parseLong(fields[0]), fields[1], fields[2], List.of(fields[3].split(","))))
                     .toList();
-            if (process.waitFor() != 0 || outcomes.size() != count) {
+            if (process.waitFor() != 0 || (faulty == null && outcomes.size() != count)) {
                 // An exception would hide the failures of the batch's other JVMs.
                 long seed = first + outcomes.size();
                 String failure =
@@ -136,6 +148,9 @@ final class HistoryProcess {
             System.out.printf(
                     "%d\t%08x\t%s\t%s%n",
                     seed, trace.hashCode(), failure.replaceAll("\\s", " "), String.join(",", moves));
+if (!failure.isEmpty() && Boolean.getBoolean(UNTIL_FAILURE)) {
+return;
+}
         }
     }
 
@@ -146,7 +161,7 @@ final class HistoryProcess {
                 var _ = Simulator.current().after(LIMIT, () -> {
                     throw new AssertionError("the last command has not returned");
                 });
-                new History(scratch.path()).run(moves);
+                new History(scratch.path()).run(seed, moves);
             });
             return "";
         } catch (AssertionError e) {

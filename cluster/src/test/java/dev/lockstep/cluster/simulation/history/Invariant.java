@@ -10,7 +10,7 @@ enum Invariant {
     KEPT,
     /// Nothing that was deleted returns.
     GONE,
-    /// A guest has one writer.
+    /// A guest or a mounted volume has one writer.
     WRITER,
     /// A command that succeeds has its effect.
     EFFECT,
@@ -18,7 +18,9 @@ enum Invariant {
     AVAILABLE,
     /// The cluster does not repeat work that keeps failing.
     PROGRESS,
-    /// A status that needs no attention is true.
+    /// The cluster completes or undoes a command that a crash has interrupted.
+RECOVERY,
+/// A status that needs no attention is true.
     TRUTH,
     /// Following the status's advice leads to a status that needs no attention.
     ADVICE;

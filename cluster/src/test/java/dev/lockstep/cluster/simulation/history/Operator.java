@@ -6,6 +6,7 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
@@ -30,7 +31,9 @@ import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /// Runs commands and clients on any host, and makes the random choices of a history.
-record Operator(Site site, Ledger ledger) {
+///
+/// @param lastHost the name of the host on which the last command has begun
+record Operator(Site site, Ledger ledger, AtomicReference<String> lastHost) {
     static final long VOLUME_BYTES = 1 << 20;
 
     /// After this time the operator interrupts a command.
@@ -46,7 +49,22 @@ record Operator(Site site, Ledger ledger) {
         void run(BlockDevice device) throws IOException;
     }
 
-    int below(int bound) {
+    Operator(Site site, Ledger ledger) {
+this(site, ledger, new AtomicReference<>(""));
+}
+
+/// Polls a condition, and returns whether it has held within some seconds.
+static boolean within(int seconds, Task.Work<Boolean> condition) throws IOException, InterruptedException {
+Deadline deadline = Deadline.after(Duration.ofSeconds(seconds));
+while (!condition.run()) {
+if (!deadline.pause(Duration.ofSeconds(1))) {
+return false;
+}
+}
+return true;
+}
+
+int below(int bound) {
         return Simulator.current().random().nextInt(bound);
     }
 
@@ -64,7 +82,15 @@ record Operator(Site site, Ledger ledger) {
         return List.copyOf(items).get(below(items.size()));
     }
 
-    SimulatedHost anyHost() throws IOException {
+    /// Returns any of some items, after it has created one if there is none.
+<T> T anyOrCreate(Task.Work<List<T>> items, Task.Action creation) throws IOException, InterruptedException {
+if (items.run().isEmpty()) {
+creation.run();
+}
+return any(items.run());
+}
+
+SimulatedHost anyHost() throws IOException {
         return any(site.hosts());
     }
 
@@ -90,6 +116,7 @@ record Operator(Site site, Ledger ledger) {
     <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
         SimulatedHost host = runningHost();
         log("on %s: %s %s", host.name(), call.name(), arguments);
+lastHost.set(host.name());
         try (ClusterClient client = host.client()) {
             return client.call(call.within(COMMAND_TIMEOUT), arguments);
         }
@@ -102,6 +129,7 @@ record Operator(Site site, Ledger ledger) {
 
     void run(SimulatedHost host, String description, Session session) throws IOException, InterruptedException {
         log("on %s: %s", host.name(), description);
+lastHost.set(host.name());
         SimulatedProcess process = Simulator.current().process("command");
         AtomicReference<@Nullable Task<Boolean>> task = new AtomicReference<>();
         Notifier started = new Notifier();
@@ -162,7 +190,7 @@ record Operator(Site site, Ledger ledger) {
         }
     }
 
-    private static void disconnect(BlockDevice client) {
+    static void disconnect(BlockDevice client) {
         try {
             client.close();
         } catch (IOException e) {

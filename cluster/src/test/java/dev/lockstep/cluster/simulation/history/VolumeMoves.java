@@ -5,6 +5,7 @@ import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.procedure.Verification;
@@ -60,7 +61,7 @@ record VolumeMoves(Operator operator, Ledger ledger) {
     List<VolumeRecord> freeVolumes() {
         return ledger.dataVolumes().stream()
                 .filter(it ->
-                        !it.isReadOnly() && ledger.catalog().guestOf(it.name()).isEmpty())
+                        !it.isReadOnly() && VolumeClaim.of(ledger.catalog(), it.name()).isEmpty() && ledger.catalog().guestOf(it.name()).isEmpty())
                 .toList();
     }
 
@@ -79,7 +80,7 @@ record VolumeMoves(Operator operator, Ledger ledger) {
                         .anyMatch(it -> it.origin() == null && condition.test(it)));
     }
 
-    private void importImage() throws IOException, InterruptedException {
+    void importImage() throws IOException, InterruptedException {
         String name = newName();
         long value = Time.nanos();
         ledger.expect(name, Collections.nCopies(Contents.BLOCKS, Set.of(value)));
@@ -98,8 +99,15 @@ record VolumeMoves(Operator operator, Ledger ledger) {
         expect(name, "the volume exists", _ -> true);
     }
 
-    void write() throws IOException {
-        VolumeRecord volume = operator.any(freeVolumes());
+    VolumeRecord anyFree() throws IOException, InterruptedException {
+return operator.anyOrCreate(this::freeVolumes, () -> create(newName(), 2));
+}
+
+void write() throws IOException, InterruptedException {
+write(anyFree());
+}
+
+void write(VolumeRecord volume) throws IOException {
         Contents contents = ledger.of(volume).contents;
         operator.use(volume, volume.name(), _ -> true, device -> {
             contents.write(device, operator.below(Contents.BLOCKS));
