@@ -24,9 +24,9 @@ public final class SimulatedMounts implements MountServerLink {
     private final Map<String, ClaimedDisk> disks = new TreeMap<>();
 
     /// The volume's name for each claim's ID.
-private final Map<String, String> volumes = new TreeMap<>();
+    private final Map<String, String> volumes = new TreeMap<>();
 
-/// What each freeze does before it returns.
+    /// What each freeze does before it returns.
     private Task.Action onFreeze = () -> {};
 
     private boolean frozen;
@@ -41,7 +41,7 @@ private final Map<String, String> volumes = new TreeMap<>();
             VolumeClaim claim = client.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(volume, null, force));
             ClaimedDisk disk = new ClaimedDisk(claim, host::client, host.network(), Site.EXPORT);
             disks.put(claim.id(), disk);
-volumes.put(claim.id(), volume);
+            volumes.put(claim.id(), volume);
             disk.start();
             return disk;
         }
@@ -57,11 +57,14 @@ volumes.put(claim.id(), volume);
     }
 
     /// Returns the disks of a volume, including those that have failed or are still connecting.
-public List<ClaimedDisk> disks(String volume) {
-return disks.entrySet().stream().filter(it -> volume.equals(volumes.get(it.getKey()))).map(Map.Entry::getValue).toList();
-}
+    public List<ClaimedDisk> disks(String volume) {
+        return disks.entrySet().stream()
+                .filter(it -> volume.equals(volumes.get(it.getKey())))
+                .map(Map.Entry::getValue)
+                .toList();
+    }
 
-public void onFreeze(Task.Action action) {
+    public void onFreeze(Task.Action action) {
         onFreeze = action;
     }
 

@@ -96,10 +96,10 @@ final class AdviceFollower {
                         status.hosts().stream().noneMatch(it -> it.name().equals(known.name())))
                 .forEach(known -> startHost(site.host(known.name())));
         // The warnings on backups name the repository's error in their text.
-if (status.problems().stream().anyMatch(it -> it.cause() == ProblemKind.ofSchedule(Schedule.BACKUP))) {
-moves.faults().repairRepository();
-}
-List<Problem.Choice> choices = status.problems().stream()
+        if (status.problems().stream().anyMatch(it -> it.cause() == ProblemKind.ofSchedule(Schedule.BACKUP))) {
+            moves.faults().repairRepository();
+        }
+        List<Problem.Choice> choices = status.problems().stream()
                 .filter(it -> it.severity() != Problem.Severity.NOTICE)
                 .flatMap(it -> it.advice().stream())
                 .distinct()
@@ -160,15 +160,16 @@ List<Problem.Choice> choices = status.problems().stream()
             case KEEP_ONE_REPLICA -> operator.call(VolumeCalls.SET, new VolumeCalls.Settings(volume, 1L, null, null));
             case REPAIR_VOLUME -> moves.volumes().verify(volume, true, operator.any(repairSources(volume)));
             case RESTORE_VOLUME -> {
-moves.faults().repairRepository();
-Target subject = ledger.catalog().guestOf(volume).map(Target::guest).orElse(Target.volume(volume));
-moves.backups().restore(subject, subject.name(), _ -> {});
-}
-case REMOUNT_VOLUME -> {
-moves.mounts().unmount(host, volume);
-moves.mounts().mount(ledger.view().volume(volume), advice.force());
-}
-case DELETE_SNAPSHOT -> moves.snapshots().delete(snapshot(advice));
+                moves.faults().repairRepository();
+                Target subject =
+                        ledger.catalog().guestOf(volume).map(Target::guest).orElse(Target.volume(volume));
+                moves.backups().restore(subject, subject.name(), _ -> {});
+            }
+            case REMOUNT_VOLUME -> {
+                moves.mounts().unmount(host, volume);
+                moves.mounts().mount(ledger.view().volume(volume), advice.force());
+            }
+            case DELETE_SNAPSHOT -> moves.snapshots().delete(snapshot(advice));
             case RAISE_SNAPSHOT_LIMIT -> moves.snapshots().limit(volume, 0, 0);
             case REVERT_SNAPSHOT -> moves.snapshots().revert(snapshot(advice));
             case RUN_SCHEDULE -> {

@@ -38,80 +38,84 @@ import java.util.stream.Stream;
 ///
 /// @param damaged the paths of the images that a move has damaged
 record BackupMoves(Operator operator, Ledger ledger, SnapshotMoves snapshots, Faults faults, Set<String> damaged) {
-private static final long LONG_INTERVAL_SECONDS = 300 * 86_400;
+    private static final long LONG_INTERVAL_SECONDS = 300 * 86_400;
 
-BackupMoves(Operator operator, SnapshotMoves snapshots, Faults faults) {
-this(operator, operator.ledger(), snapshots, faults, new HashSet<>());
-}
+    BackupMoves(Operator operator, SnapshotMoves snapshots, Faults faults) {
+        this(operator, operator.ledger(), snapshots, faults, new HashSet<>());
+    }
 
     List<Move> all() {
         return List.of(
                 new Move("schedule backups", 2, () -> schedule(snapshots.anySchedule())),
-new Move("back up a change", 2, true, this::backUpChange),
-new Move("back up to a broken repository", 1, this::backUpInVain),
+                new Move("back up a change", 2, true, this::backUpChange),
+                new Move("back up to a broken repository", 1, this::backUpInVain),
                 new Move("restore", 5, true, this::restore),
                 new Move("verify backups", 2, this::verify),
                 new Move("damage a backup", 1, this::damage));
     }
 
     /// Takes a backup of a volume or of its guest, with a schedule that runs only on request.
-Target backUp(VolumeRecord volume) throws IOException, InterruptedException {
-String guest = ledger.catalog().guestOf(volume.name()).orElse(null);
-String name = guest == null ? volume.name() : null;
-schedule(new ScheduleRequest(name, guest, LONG_INTERVAL_SECONDS, 2, 0, 0, 0, 0, "UTC"));
-Target subject = Target.of(name, guest);
-if (!Operator.within(10, () -> !runs(subject).requested()) || runs(subject).failures() > 0) {
-throw new IOException("the backup has not completed");
-}
-return subject;
-}
+    Target backUp(VolumeRecord volume) throws IOException, InterruptedException {
+        String guest = ledger.catalog().guestOf(volume.name()).orElse(null);
+        String name = guest == null ? volume.name() : null;
+        schedule(new ScheduleRequest(name, guest, LONG_INTERVAL_SECONDS, 2, 0, 0, 0, 0, "UTC"));
+        Target subject = Target.of(name, guest);
+        if (!Operator.within(10, () -> !runs(subject).requested())
+                || runs(subject).failures() > 0) {
+            throw new IOException("the backup has not completed");
+        }
+        return subject;
+    }
 
-ScheduleStatus.Runs runs(Target subject) throws IOException, InterruptedException {
-return operator.any(Stream.of(operator.call(ScheduleCalls.LIST, new ScheduleCalls.Listing(Schedule.BACKUP))).flatMap(it -> it.runs().stream()).filter(it -> it.subject().equals(subject)).toList());
-}
+    ScheduleStatus.Runs runs(Target subject) throws IOException, InterruptedException {
+        return operator.any(Stream.of(operator.call(ScheduleCalls.LIST, new ScheduleCalls.Listing(Schedule.BACKUP)))
+                .flatMap(it -> it.runs().stream())
+                .filter(it -> it.subject().equals(subject))
+                .toList());
+    }
 
-void request(VolumeRecord volume) throws IOException, InterruptedException {
-var _ = operator.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, volume.name(), null, false));
-}
+    void request(VolumeRecord volume) throws IOException, InterruptedException {
+        var _ = operator.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, volume.name(), null, false));
+    }
 
-private void backUpChange() throws IOException, InterruptedException {
-VolumeRecord volume = snapshots.volumes().anyFree();
-Target _ = backUp(volume);
-snapshots.volumes().write(volume);
-request(volume);
-Time.sleep(Duration.ofSeconds(1));
-}
+    private void backUpChange() throws IOException, InterruptedException {
+        VolumeRecord volume = snapshots.volumes().anyFree();
+        Target _ = backUp(volume);
+        snapshots.volumes().write(volume);
+        request(volume);
+        Time.sleep(Duration.ofSeconds(1));
+    }
 
-/// The status must warn, even if the run never ends.
-private void backUpInVain() throws IOException, InterruptedException {
-var _ = faults.settle();
-VolumeRecord volume = snapshots.volumes().anyFree();
-Target _ = backUp(volume);
-faults.repository().setCondition(operator.any(List.of(Condition.FULL, Condition.HUNG)));
-request(volume);
-Invariant.TRUTH.require(
-Operator.within(90, () -> Stream.of(operator.call(ScheduleCalls.LIST, new ScheduleCalls.Listing(Schedule.BACKUP))).anyMatch(it -> !it.notes().isEmpty())),
-"the repository is %s, and the status has no warning", faults.repository().condition());
-if (!operator.oneIn(4)) {
-faults.repairRepository();
-}
-}
+    /// The status must warn, even if the run never ends.
+    private void backUpInVain() throws IOException, InterruptedException {
+        var _ = faults.settle();
+        VolumeRecord volume = snapshots.volumes().anyFree();
+        Target _ = backUp(volume);
+        faults.repository().setCondition(operator.any(List.of(Condition.FULL, Condition.HUNG)));
+        request(volume);
+        Invariant.TRUTH.require(
+                Operator.within(
+                        90,
+                        () -> Stream.of(operator.call(ScheduleCalls.LIST, new ScheduleCalls.Listing(Schedule.BACKUP)))
+                                .anyMatch(it -> !it.notes().isEmpty())),
+                "the repository is %s, and the status has no warning",
+                faults.repository().condition());
+        if (!operator.oneIn(4)) {
+            faults.repairRepository();
+        }
+    }
 
-private Target anySubject() throws IOException, InterruptedException {
-return operator.anyOrCreate(this::subjects, () -> backUp(operator.any(ledger.dataVolumes())));
-}
+    private Target anySubject() throws IOException, InterruptedException {
+        return operator.anyOrCreate(this::subjects, () -> backUp(operator.any(ledger.dataVolumes())));
+    }
 
-private void schedule(ScheduleRequest request) throws IOException, InterruptedException {
-        String destination = RecordJson.text(new Destination(operator.site().shared().toString(), null, null));
+    private void schedule(ScheduleRequest request) throws IOException, InterruptedException {
+        String destination =
+                RecordJson.text(new Destination(operator.site().shared().toString(), null, null));
         ScheduleStatus _ = operator.call(
                 BackupCalls.SCHEDULE,
                 new BackupCalls.SetSchedule(
-                        request, destination,
-                        false,
-                        false,
-                        operator.oneIn(2) ? 90L : null,
-                        null,
-                        operator.oneIn(4)));
+                        request, destination, false, false, operator.oneIn(2) ? 90L : null, null, operator.oneIn(4)));
         var _ = operator.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, null, null, operator.oneIn(3)));
         Time.sleep(Duration.ofSeconds(operator.below(4)));
     }
@@ -162,9 +166,9 @@ private void schedule(ScheduleRequest request) throws IOException, InterruptedEx
     /// Returns the volumes and guests that have a repository.
     private List<Target> subjects() throws IOException {
         if (faults.repository().condition() == Condition.HUNG) {
-throw new IOException("the repository hangs");
-}
-List<Target> subjects = new ArrayList<>();
+            throw new IOException("the repository hangs");
+        }
+        List<Target> subjects = new ArrayList<>();
         for (Target subject : Stream.concat(
                         VolumeMoves.NAMES.stream().map(Target::volume),
                         GuestMoves.NAMES.stream().map(Target::guest))
@@ -199,22 +203,24 @@ List<Target> subjects = new ArrayList<>();
 
     private void restore() throws IOException, InterruptedException {
         Target subject = anySubject();
-String name = subject.type() == Target.Type.GUEST || !operator.oneIn(3) ? subject.name() : operator.any(VolumeMoves.NAMES);
-VolumeRecord present = ledger.catalog().volumes().get(name);
-if (present != null && snapshots.volumes().freeVolumes().contains(present)) {
-snapshots.volumes().write(present);
-}
-restore(subject, name, _ -> {
-if (operator.oneIn(16)) {
-faults.breakRepository();
-}
-});
-}
+        String name = subject.type() == Target.Type.GUEST || !operator.oneIn(3)
+                ? subject.name()
+                : operator.any(VolumeMoves.NAMES);
+        VolumeRecord present = ledger.catalog().volumes().get(name);
+        if (present != null && snapshots.volumes().freeVolumes().contains(present)) {
+            snapshots.volumes().write(present);
+        }
+        restore(subject, name, _ -> {
+            if (operator.oneIn(16)) {
+                faults.breakRepository();
+            }
+        });
+    }
 
-/// @param progress runs between the steps of the restore
-void restore(Target subject, String name, Consumer<String> progress) throws IOException, InterruptedException {
-boolean isGuest = subject.type() == Target.Type.GUEST;
-GuestMoves.stopIfPresent(operator, ledger.catalog().guestOf(name).orElse(name));
+    /// @param progress runs between the steps of the restore
+    void restore(Target subject, String name, Consumer<String> progress) throws IOException, InterruptedException {
+        boolean isGuest = subject.type() == Target.Type.GUEST;
+        GuestMoves.stopIfPresent(operator, ledger.catalog().guestOf(name).orElse(name));
         try (Repository repository = Repository.open(location(subject), Repository.Access.READ, null)) {
             Manifest.Backup backup = operator.any(repository.manifest().backups());
             Map<Ledger.Entry, List<Set<Long>>> overwritten = new LinkedHashMap<>();

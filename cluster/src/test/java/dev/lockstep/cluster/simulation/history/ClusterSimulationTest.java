@@ -18,15 +18,14 @@ import org.junit.jupiter.api.Timeout;
 @Slow
 class ClusterSimulationTest {
     /// The first history of seed 1 is history 1. Each batch of `it/runs.txt` has other histories.
-    static final long FIRST =
-            1 + (Seeds.get() - 1) * 1_000_000 + (Long.getLong("lockstep.batch", 1) - 1) * 100_000;
+    static final long FIRST = 1 + (Seeds.get() - 1) * 1_000_000 + (Long.getLong("lockstep.batch", 1) - 1) * 100_000;
 
     /// The rarest move succeeds in about 2 % of the histories, so a smaller batch may lack it by chance.
     private static final int HISTORIES_FOR_ALL_MOVES = 1000;
 
     private static final int HISTORIES_FOR_ALL_RECOVERIES = 200;
 
-private static void assertAllPass(List<Outcome> outcomes) {
+    private static void assertAllPass(List<Outcome> outcomes) {
         assertEquals(
                 "",
                 outcomes.stream()
@@ -51,10 +50,12 @@ private static void assertAllPass(List<Outcome> outcomes) {
         List<Outcome> outcomes = HistoryProcess.runInParallel(FIRST, Rounds.of("lockstep.clusterHistories", 200));
         assertAllPass(outcomes);
         if (outcomes.size() < HISTORIES_FOR_ALL_RECOVERIES) {
-return;
-}
-assertTrue(outcomes.stream().filter(it -> it.moves().contains("restore")).count() >= outcomes.size() / 8, "Too few restores succeed");
-String required = outcomes.size() < HISTORIES_FOR_ALL_MOVES ? CrashMoves.PREFIX : "";
+            return;
+        }
+        assertTrue(
+                outcomes.stream().filter(it -> it.moves().contains("restore")).count() >= outcomes.size() / 8,
+                "Too few restores succeed");
+        String required = outcomes.size() < HISTORIES_FOR_ALL_MOVES ? CrashMoves.PREFIX : "";
         Set<String> moves = outcomes.stream().flatMap(it -> it.moves().stream()).collect(Collectors.toSet());
         assertEquals(
                 List.of(),

@@ -67,7 +67,9 @@ final class CrashMoves {
 
     /// Returns the command's host while a condition holds.
     private Supplier<List<String>> commandHost(Predicate<Catalog> isHalfDone) {
-        return () -> isHalfDone.test(ledger.catalog()) ? List.of(Objects.requireNonNull(operator.lastHost().get())) : List.of();
+        return () -> isHalfDone.test(ledger.catalog())
+                ? List.of(Objects.requireNonNull(operator.lastHost().get()))
+                : List.of();
     }
 
     /// Runs a command, crashes a host, and starts that again, at once or after its lease has expired.
@@ -87,7 +89,8 @@ final class CrashMoves {
         trap = () -> {
             if (!victims.get().isEmpty()) {
                 trap = () -> {};
-                var _ = Simulator.current().after(Duration.ofMillis(operator.oneIn(3) ? operator.below(30) : 0), strike);
+                var _ = Simulator.current()
+                        .after(Duration.ofMillis(operator.oneIn(3) ? operator.below(30) : 0), strike);
             }
         };
         try {
@@ -102,9 +105,12 @@ final class CrashMoves {
         }
     }
 
-    private void crashAndRecover(Supplier<List<String>> victims, Task.Action command) throws IOException, InterruptedException {
+    private void crashAndRecover(Supplier<List<String>> victims, Task.Action command)
+            throws IOException, InterruptedException {
         crash(victims, command);
-        Invariant.RECOVERY.require(Operator.within(RECOVERY_SECONDS, () -> victims.get().isEmpty()), "the interrupted command stays half done");
+        Invariant.RECOVERY.require(
+                Operator.within(RECOVERY_SECONDS, () -> victims.get().isEmpty()),
+                "the interrupted command stays half done");
     }
 
     private void guestRevert() throws IOException, InterruptedException {
@@ -116,18 +122,32 @@ final class CrashMoves {
         moves.guests().start(guest, false);
         Time.sleep(Duration.ofSeconds(1));
         GuestMoves.stopIfPresent(operator, guest);
-        revert(disk, snapshot, commandHost(it -> it.get(Catalog.GUEST_REVERTS + guest).isPresent()));
+        revert(
+                disk,
+                snapshot,
+                commandHost(it -> it.get(Catalog.GUEST_REVERTS + guest).isPresent()));
     }
 
     private void volumeRevert() throws IOException, InterruptedException {
         VolumeRecord volume = moves.volumes().anyFree();
         Snapshot snapshot = moves.snapshots().take(volume);
         moves.volumes().write(volume);
-        revert(volume, snapshot, () -> ledger.view().membership(volume).filter(it -> it.revertTo().isPresent()).map(Membership::primary).stream().toList());
+        revert(
+                volume,
+                snapshot,
+                () ->
+                        ledger
+                                .view()
+                                .membership(volume)
+                                .filter(it -> it.revertTo().isPresent())
+                                .map(Membership::primary)
+                                .stream()
+                                .toList());
     }
 
     /// A revert that has been stored must complete, although its command has failed.
-    private void revert(VolumeRecord volume, Snapshot snapshot, Supplier<List<String>> victims) throws IOException, InterruptedException {
+    private void revert(VolumeRecord volume, Snapshot snapshot, Supplier<List<String>> victims)
+            throws IOException, InterruptedException {
         crashAndRecover(victims, () -> moves.snapshots().revert(snapshot));
         Time.sleep(Duration.ofSeconds(1));
         Ledger.replace(Map.of(ledger.of(volume), ledger.of(snapshot).values()), () -> {});
@@ -135,12 +155,15 @@ final class CrashMoves {
     }
 
     private void creation() throws IOException, InterruptedException {
-        crashAndRecover(commandHost(it -> it.volumes().values().stream().anyMatch(volume -> volume.origin() != null)),
+        crashAndRecover(
+                commandHost(it -> it.volumes().values().stream().anyMatch(volume -> volume.origin() != null)),
                 operator.oneIn(2) ? moves.volumes()::importImage : moves.snapshots()::cloneVolume);
     }
 
     private void snapshot() throws IOException, InterruptedException {
-        crashAndRecover(commandHost(it -> !it.entries("pending-snapshots/").isEmpty()), () -> moves.snapshots().take(operator.any(ledger.dataVolumes())));
+        crashAndRecover(
+                commandHost(it -> !it.entries("pending-snapshots/").isEmpty()),
+                () -> moves.snapshots().take(operator.any(ledger.dataVolumes())));
     }
 
     private void backup() throws IOException, InterruptedException {
@@ -148,23 +171,36 @@ final class CrashMoves {
         Target subject = moves.backups().backUp(volume);
         moves.volumes().write(volume);
         String key = "schedule-runs/backup/volume/" + volume.name();
-        crash(() -> Site.NAMES.stream().filter(it -> ledger.catalog().get(key).orElse("").contains('"' + it + '"')).toList(), () -> {
-            moves.backups().request(volume);
-            Time.sleep(Duration.ofSeconds(1));
-        });
-        Invariant.RECOVERY.require(Operator.within(RECOVERY_SECONDS, () -> !moves.backups().runs(subject).requested()), "the backup of %s is not repeated", subject);
+        crash(
+                () -> Site.NAMES.stream()
+                        .filter(it -> ledger.catalog().get(key).orElse("").contains('"' + it + '"'))
+                        .toList(),
+                () -> {
+                    moves.backups().request(volume);
+                    Time.sleep(Duration.ofSeconds(1));
+                });
+        Invariant.RECOVERY.require(
+                Operator.within(
+                        RECOVERY_SECONDS, () -> !moves.backups().runs(subject).requested()),
+                "the backup of %s is not repeated",
+                subject);
     }
 
     private void restore() throws IOException, InterruptedException {
         VolumeRecord volume = moves.volumes().anyFree();
         Target subject = moves.backups().backUp(volume);
         moves.volumes().write(volume);
-        Supplier<List<String>> victims = commandHost(it -> new SnapshotIndex(it).beforeRestore(volume).isPresent());
+        Supplier<List<String>> victims =
+                commandHost(it -> new SnapshotIndex(it).beforeRestore(volume).isPresent());
         Task.Action restore = () -> moves.backups().restore(subject, volume.name(), _ -> {});
         crash(victims, restore);
         Time.sleep(Duration.ofSeconds(5));
         VolumeStatus status = operator.call(VolumeCalls.STATUS, new VolumeCalls.Named(volume.name()));
-        Invariant.TRUTH.require(victims.get().isEmpty() || status.health() == VolumeStatus.Health.UNAVAILABLE, "%s refuses clients, but is %s", volume.name(), status.health());
+        Invariant.TRUTH.require(
+                victims.get().isEmpty() || status.health() == VolumeStatus.Health.UNAVAILABLE,
+                "%s refuses clients, but is %s",
+                volume.name(),
+                status.health());
         restore.run();
         operator.check(volume);
     }
@@ -177,7 +213,11 @@ final class CrashMoves {
 
     private void mount() throws IOException, InterruptedException {
         VolumeRecord volume = moves.volumes().anyFree();
-        crashAndRecover(commandHost(it -> VolumeClaim.of(it, volume.name()).filter(claim -> !claim.fenced()).isPresent()), () -> moves.mounts().mount(volume, false));
+        crashAndRecover(
+                commandHost(it -> VolumeClaim.of(it, volume.name())
+                        .filter(claim -> !claim.fenced())
+                        .isPresent()),
+                () -> moves.mounts().mount(volume, false));
         moves.mounts().release(volume.name());
     }
 }

@@ -73,7 +73,7 @@ final class Faults {
                 new Move("break a disk", 3, this::breakDisk),
                 new Move("corrupt a replica", 1, this::corrupt),
                 new Move("break the repository", 2, this::breakRepository),
-new Move("break libvirt", 1, this::breakLibvirt),
+                new Move("break libvirt", 1, this::breakLibvirt),
                 new Move(
                         "stop etcd",
                         1,
@@ -178,21 +178,25 @@ new Move("break libvirt", 1, this::breakLibvirt),
     }
 
     SimulatedFileServer repository() {
-return site.fileServer(site.shared());
-}
+        return site.fileServer(site.shared());
+    }
 
-void breakRepository() {
-SimulatedFileServer.Condition fault = List.of(SimulatedFileServer.Condition.SLOW, SimulatedFileServer.Condition.FULL, SimulatedFileServer.Condition.HUNG).get(operator.below(3));
-operator.log("the repository is %s", fault);
-repository().setLatency(Duration.ofMillis(20 + operator.below(500)));
-during(() -> repository().setCondition(fault), this::repairRepository);
-}
+    void breakRepository() {
+        SimulatedFileServer.Condition fault = List.of(
+                        SimulatedFileServer.Condition.SLOW,
+                        SimulatedFileServer.Condition.FULL,
+                        SimulatedFileServer.Condition.HUNG)
+                .get(operator.below(3));
+        operator.log("the repository is %s", fault);
+        repository().setLatency(Duration.ofMillis(20 + operator.below(500)));
+        during(() -> repository().setCondition(fault), this::repairRepository);
+    }
 
-void repairRepository() {
-repository().setCondition(SimulatedFileServer.Condition.WORKING);
-}
+    void repairRepository() {
+        repository().setCondition(SimulatedFileServer.Condition.WORKING);
+    }
 
-private void breakLibvirt() throws IOException {
+    private void breakLibvirt() throws IOException {
         FakeLibvirt libvirt = operator.anyHost().libvirt();
         List<Consumer<Boolean>> faults =
                 List.of(libvirt::setFailsStarts, libvirt::setFailsMigrations, broken -> libvirt.setAvailable(!broken));
@@ -326,8 +330,8 @@ private void breakLibvirt() throws IOException {
 
     void repairAll() throws InterruptedException {
         stop();
-repairRepository();
-site.topology().repairLinks();
+        repairRepository();
+        site.topology().repairLinks();
         site.etcd().setAvailable(true);
         site.etcd().setAlarm(false);
         for (SimulatedHost host : site.hosts()) {

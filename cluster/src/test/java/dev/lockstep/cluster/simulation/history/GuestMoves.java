@@ -72,13 +72,16 @@ final class GuestMoves {
     }
 
     String anyGuest() throws IOException, InterruptedException {
-return operator.anyOrCreate(() -> names(ledger.catalog()), this::add);
-}
+        return operator.anyOrCreate(() -> names(ledger.catalog()), this::add);
+    }
 
-/// Returns any of a guest's disks that the ledger follows.
-VolumeRecord diskOf(String guest) throws IOException {
-return operator.any(ledger.dataVolumes().stream().filter(it -> !it.isReadOnly() && ledger.catalog().guestOf(it.name()).equals(Optional.of(guest))).toList());
-}
+    /// Returns any of a guest's disks that the ledger follows.
+    VolumeRecord diskOf(String guest) throws IOException {
+        return operator.any(ledger.dataVolumes().stream()
+                .filter(it ->
+                        !it.isReadOnly() && ledger.catalog().guestOf(it.name()).equals(Optional.of(guest)))
+                .toList());
+    }
 
     /// Each boot writes to its disks, and reads them back. A volume's name means what it meant at the boot.
     private Workload boot(FakeInstance instance) {
@@ -105,8 +108,7 @@ return operator.any(ledger.dataVolumes().stream().filter(it -> !it.isReadOnly() 
         String name = operator.any(NAMES.stream()
                 .filter(it -> !names(ledger.catalog()).contains(it))
                 .toList());
-        Domains domain = Domains.of(
-                name, Site.SOCKET, List.of(volumes.anyFree().name()));
+        Domains domain = Domains.of(name, Site.SOCKET, List.of(volumes.anyFree().name()));
         if (operator.oneIn(2)) {
             for (String firmware : List.of(name + "-tpm", name + "-nvram")) {
                 if (!ledger.catalog().volumes().containsKey(firmware)) {

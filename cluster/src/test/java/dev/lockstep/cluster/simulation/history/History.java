@@ -73,8 +73,8 @@ final class History {
             moves.snapshots().create(name);
         }
         List<List<Move>> subjects = moves.bySubject(operator);
-List<Move> openings = Moves.openings(subjects, seed);
-List<Move> chosen = Moves.choose(subjects, operator);
+        List<Move> openings = Moves.openings(subjects, seed);
+        List<Move> chosen = Moves.choose(subjects, operator);
         for (int count = 0, tries = 0; count < MOVES && tries < 5 * MOVES && !chosen.isEmpty(); count++, tries++) {
             Move move = tries < openings.size() ? openings.get(tries) : operator.any(chosen);
             operator.log("MOVE %s", move.name());
@@ -155,10 +155,13 @@ List<Move> chosen = Moves.choose(subjects, operator);
 
     private void checkData() throws InterruptedException {
         for (VolumeRecord volume : ledger.dataVolumes()) {
-            read(volume.name(), () -> {
-moves.mounts().release(volume.name());
-operator.check(volume);
-}, () -> true);
+            read(
+                    volume.name(),
+                    () -> {
+                        moves.mounts().release(volume.name());
+                        operator.check(volume);
+                    },
+                    () -> true);
         }
         for (Snapshot snapshot : ledger.snapshots()) {
             if (Ledger.holdsBlocks(snapshot.volume())) {

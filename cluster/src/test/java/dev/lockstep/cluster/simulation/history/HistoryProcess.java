@@ -36,7 +36,7 @@ final class HistoryProcess {
 
     private static final String UNTIL_FAILURE = "lockstep.untilFailure";
 
-/// The virtual time after which a history counts as hung.
+    /// The virtual time after which a history counts as hung.
     private static final Duration LIMIT = Duration.ofHours(6);
 
     /// The fewest histories that are worth the warm-up of another JVM.
@@ -69,13 +69,13 @@ final class HistoryProcess {
 
     /// Runs the histories with consecutive seeds, with this JVM's options.
     static List<Outcome> run(long first, int count) throws IOException, InterruptedException {
-return run(first, count, null);
-}
+        return run(first, count, null);
+    }
 
-/// Runs the histories with consecutive seeds.
-///
-/// @param faulty a directory of classes that replace the product's. The first failure then ends the run
-static List<Outcome> run(long first, int count, @Nullable Path faulty) throws IOException, InterruptedException {
+    /// Runs the histories with consecutive seeds.
+    ///
+    /// @param faulty a directory of classes that replace the product's. The first failure then ends the run
+    static List<Outcome> run(long first, int count, @Nullable Path faulty) throws IOException, InterruptedException {
         List<String> command = new ArrayList<>(
                 List.of(Path.of(System.getProperty("java.home"), "bin", "java").toString()));
         command.addAll(ManagementFactory.getRuntimeMXBean().getInputArguments());
@@ -87,9 +87,8 @@ static List<Outcome> run(long first, int count, @Nullable Path faulty) throws IO
                 "-Dorg.slf4j.simpleLogger.showThreadName=false",
                 "-Dorg.slf4j.simpleLogger.showLogName=false",
                 "-D%s=%s".formatted(UNTIL_FAILURE, faulty != null),
-"-cp",
-(faulty == null ? "" : faulty + File.pathSeparator) +
-                System.getProperty("java.class.path"),
+                "-cp",
+                (faulty == null ? "" : faulty + File.pathSeparator) + System.getProperty("java.class.path"),
                 HistoryProcess.class.getName()));
         LongStream.range(first, first + count).mapToObj(Long::toString).forEach(command::add);
         Process process = new ProcessBuilder(command).redirectErrorStream(true).start();
@@ -148,9 +147,9 @@ static List<Outcome> run(long first, int count, @Nullable Path faulty) throws IO
             System.out.printf(
                     "%d\t%08x\t%s\t%s%n",
                     seed, trace.hashCode(), failure.replaceAll("\\s", " "), String.join(",", moves));
-if (!failure.isEmpty() && Boolean.getBoolean(UNTIL_FAILURE)) {
-return;
-}
+            if (!failure.isEmpty() && Boolean.getBoolean(UNTIL_FAILURE)) {
+                return;
+            }
         }
     }
 

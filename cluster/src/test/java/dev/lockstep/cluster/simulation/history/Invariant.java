@@ -19,8 +19,8 @@ enum Invariant {
     /// The cluster does not repeat work that keeps failing.
     PROGRESS,
     /// The cluster completes or undoes a command that a crash has interrupted.
-RECOVERY,
-/// A status that needs no attention is true.
+    RECOVERY,
+    /// A status that needs no attention is true.
     TRUTH,
     /// Following the status's advice leads to a status that needs no attention.
     ADVICE;

@@ -42,11 +42,18 @@ final class MountMoves {
     }
 
     private Mount anyMount() throws IOException, InterruptedException {
-        return operator.anyOrCreate(() -> mounts.stream().filter(it -> it.host().mounts().disks(it.volume().name()).contains(it.disk())).toList(), () -> mount(volumes.anyFree(), false));
+        return operator.anyOrCreate(
+                () -> mounts.stream()
+                        .filter(it ->
+                                it.host().mounts().disks(it.volume().name()).contains(it.disk()))
+                        .toList(),
+                () -> mount(volumes.anyFree(), false));
     }
 
     void mount(VolumeRecord volume, boolean force) throws IOException, InterruptedException {
-        SimulatedHost host = operator.any(operator.runningHosts().stream().filter(it -> it.mounts().disks(volume.name()).isEmpty()).toList());
+        SimulatedHost host = operator.any(operator.runningHosts().stream()
+                .filter(it -> it.mounts().disks(volume.name()).isEmpty())
+                .toList());
         operator.log("on %s: mount %s, force %s", host.name(), volume.name(), force);
         operator.lastHost().set(host.name());
         Task<ClaimedDisk> mapping = Task.start("mount", () -> host.mounts().map(volume.name(), force));
@@ -60,11 +67,17 @@ final class MountMoves {
 
     /// A request that waits stays in flight during the next moves, as the kernel's does.
     private void write(Mount mount) throws IOException, InterruptedException {
-        boolean isDeposed = mounts.stream().skip(mounts.indexOf(mount) + 1L).anyMatch(it -> it.volume().id().equals(mount.volume().id()));
+        boolean isDeposed = mounts.stream()
+                .skip(mounts.indexOf(mount) + 1L)
+                .anyMatch(it -> it.volume().id().equals(mount.volume().id()));
         Contents contents = ledger.of(mount.volume()).contents;
         Task<?> request = Task.start("kernel", () -> {
             contents.write(mount.disk(), operator.below(Contents.BLOCKS));
-            Invariant.WRITER.require(!isDeposed, "%s has written to %s after a later mount", mount.host().name(), mount.volume().name());
+            Invariant.WRITER.require(
+                    !isDeposed,
+                    "%s has written to %s after a later mount",
+                    mount.host().name(),
+                    mount.volume().name());
             contents.check(mount.disk(), mount.volume().name());
             return true;
         });

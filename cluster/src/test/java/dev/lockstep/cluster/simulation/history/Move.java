@@ -8,9 +8,9 @@ import java.io.IOException;
 /// @param weight how often it is chosen, relative to the others
 /// @param opens whether it also takes turns at the start of a history, where no fault keeps it from its goal
 record Move(String name, int weight, boolean opens, Task.Action action) {
-Move(String name, int weight, Task.Action action) {
-this(name, weight, false, action);
-}
+    Move(String name, int weight, Task.Action action) {
+        this(name, weight, false, action);
+    }
 
     /// There is nothing to which the move applies, so it does not count.
     static final class Impossible extends IOException {

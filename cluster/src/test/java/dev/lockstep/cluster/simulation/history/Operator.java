@@ -50,21 +50,21 @@ record Operator(Site site, Ledger ledger, AtomicReference<String> lastHost) {
     }
 
     Operator(Site site, Ledger ledger) {
-this(site, ledger, new AtomicReference<>(""));
-}
+        this(site, ledger, new AtomicReference<>(""));
+    }
 
-/// Polls a condition, and returns whether it has held within some seconds.
-static boolean within(int seconds, Task.Work<Boolean> condition) throws IOException, InterruptedException {
-Deadline deadline = Deadline.after(Duration.ofSeconds(seconds));
-while (!condition.run()) {
-if (!deadline.pause(Duration.ofSeconds(1))) {
-return false;
-}
-}
-return true;
-}
+    /// Polls a condition, and returns whether it has held within some seconds.
+    static boolean within(int seconds, Task.Work<Boolean> condition) throws IOException, InterruptedException {
+        Deadline deadline = Deadline.after(Duration.ofSeconds(seconds));
+        while (!condition.run()) {
+            if (!deadline.pause(Duration.ofSeconds(1))) {
+                return false;
+            }
+        }
+        return true;
+    }
 
-int below(int bound) {
+    int below(int bound) {
         return Simulator.current().random().nextInt(bound);
     }
 
@@ -83,14 +83,14 @@ int below(int bound) {
     }
 
     /// Returns any of some items, after it has created one if there is none.
-<T> T anyOrCreate(Task.Work<List<T>> items, Task.Action creation) throws IOException, InterruptedException {
-if (items.run().isEmpty()) {
-creation.run();
-}
-return any(items.run());
-}
+    <T> T anyOrCreate(Task.Work<List<T>> items, Task.Action creation) throws IOException, InterruptedException {
+        if (items.run().isEmpty()) {
+            creation.run();
+        }
+        return any(items.run());
+    }
 
-SimulatedHost anyHost() throws IOException {
+    SimulatedHost anyHost() throws IOException {
         return any(site.hosts());
     }
 
@@ -116,7 +116,7 @@ SimulatedHost anyHost() throws IOException {
     <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
         SimulatedHost host = runningHost();
         log("on %s: %s %s", host.name(), call.name(), arguments);
-lastHost.set(host.name());
+        lastHost.set(host.name());
         try (ClusterClient client = host.client()) {
             return client.call(call.within(COMMAND_TIMEOUT), arguments);
         }
@@ -129,7 +129,7 @@ lastHost.set(host.name());
 
     void run(SimulatedHost host, String description, Session session) throws IOException, InterruptedException {
         log("on %s: %s", host.name(), description);
-lastHost.set(host.name());
+        lastHost.set(host.name());
         SimulatedProcess process = Simulator.current().process("command");
         AtomicReference<@Nullable Task<Boolean>> task = new AtomicReference<>();
         Notifier started = new Notifier();

@@ -43,13 +43,31 @@ class PlantedFaultsTest {
 
         private List<Edit> edits() {
             return switch (this) {
-                case BACKUP_ROUNDS_DOWN -> List.of(new Edit("backup/BackupJob", "Math.ceilDiv(offset + length,", "Math.floorDiv(offset + length,"));
-                case CONFLICT_SUCCEEDS -> List.of(new Edit("catalog/CatalogStore", "base.catalog().version() + 1))", "base.catalog().version() + 1) || true)"));
-                case DELETION_RULE_IGNORED -> List.of(
-                        new Edit("volume/MemberChanges", "Disposal.DISMISS, finding())", "Disposal.DISMISS, finding()).filter(_ -> false)"),
-                        new Edit("volume/ReplicaDeletion", "disposal, finding)", "disposal, finding).filter(_ -> false)"));
-                case FENCE_DOES_NOTHING -> List.of(new Edit("guest/GuestAgent", "host.volumes().setWriters(volume, read.get().guest().writers());", ""));
-                case REVERT_DROPPED -> List.of(new Edit("snapshot/Reverts", "execute(guest, own, group);", "end(guest, own);"));
+                case BACKUP_ROUNDS_DOWN ->
+                    List.of(new Edit(
+                            "backup/BackupJob", "Math.ceilDiv(offset + length,", "Math.floorDiv(offset + length,"));
+                case CONFLICT_SUCCEEDS ->
+                    List.of(new Edit(
+                            "catalog/CatalogStore",
+                            "base.catalog().version() + 1))",
+                            "base.catalog().version() + 1) || true)"));
+                case DELETION_RULE_IGNORED ->
+                    List.of(
+                            new Edit(
+                                    "volume/MemberChanges",
+                                    "Disposal.DISMISS, finding())",
+                                    "Disposal.DISMISS, finding()).filter(_ -> false)"),
+                            new Edit(
+                                    "volume/ReplicaDeletion",
+                                    "disposal, finding)",
+                                    "disposal, finding).filter(_ -> false)"));
+                case FENCE_DOES_NOTHING ->
+                    List.of(new Edit(
+                            "guest/GuestAgent",
+                            "host.volumes().setWriters(volume, read.get().guest().writers());",
+                            ""));
+                case REVERT_DROPPED ->
+                    List.of(new Edit("snapshot/Reverts", "execute(guest, own, group);", "end(guest, own);"));
             };
         }
     }
@@ -68,7 +86,8 @@ class PlantedFaultsTest {
     @EnumSource
     @Timeout(value = 1, unit = TimeUnit.HOURS)
     void the_histories_find(Fault fault, @TempDir Path directory) throws Exception {
-        List<String> arguments = new ArrayList<>(List.of("-proc:none", "-d", directory.toString(), "-cp", System.getProperty("java.class.path")));
+        List<String> arguments = new ArrayList<>(
+                List.of("-proc:none", "-d", directory.toString(), "-cp", System.getProperty("java.class.path")));
         for (Edit edit : fault.edits()) {
             Path copy = directory.resolve(Path.of(edit.file() + ".java").getFileName());
             arguments.add(Files.writeString(copy, edit.apply()).toString());

@@ -49,8 +49,8 @@ record SnapshotMoves(Operator operator, Ledger ledger, VolumeMoves volumes, Gues
                 new Move("clone", 2, this::cloneVolume),
                 new Move("delete a snapshot during its copy", 2, this::deleteDuringCopy),
                 new Move("move the only copy of a snapshot", 2, true, this::moveOnlyCopy),
-new Move("commands of several operators", 2, true, this::limitAtOnce),
-new Move("clone a guest", 2, true, this::cloneGuest),
+                new Move("commands of several operators", 2, true, this::limitAtOnce),
+                new Move("clone a guest", 2, true, this::cloneGuest),
                 new Move(
                         "list snapshots",
                         1,
@@ -68,35 +68,44 @@ new Move("clone a guest", 2, true, this::cloneGuest),
     }
 
     Snapshot anyOfBlocks() throws IOException, InterruptedException {
-return operator.anyOrCreate(() -> ledger.snapshots().stream().filter(it -> Ledger.holdsBlocks(it.volume())).toList(), () -> create(operator.any(NAMES)));
-}
+        return operator.anyOrCreate(
+                () -> ledger.snapshots().stream()
+                        .filter(it -> Ledger.holdsBlocks(it.volume()))
+                        .toList(),
+                () -> create(operator.any(NAMES)));
+    }
 
-/// Takes a snapshot of a volume, or of its guest, under a new name. Returns the volume's part.
-Snapshot take(VolumeRecord volume) throws IOException, InterruptedException {
-String label = "t" + Time.nanos();
-create(volume.name(), label);
-return new SnapshotIndex(ledger.catalog()).find(volume, label).orElseThrow(Move.Impossible::new);
-}
+    /// Takes a snapshot of a volume, or of its guest, under a new name. Returns the volume's part.
+    Snapshot take(VolumeRecord volume) throws IOException, InterruptedException {
+        String label = "t" + Time.nanos();
+        create(volume.name(), label);
+        return new SnapshotIndex(ledger.catalog()).find(volume, label).orElseThrow(Move.Impossible::new);
+    }
 
-/// The old replica must stay until the new one has the snapshot too.
-private void moveOnlyCopy() throws IOException, InterruptedException {
-VolumeRecord volume = operator.anyOrCreate(() -> volumes.freeVolumes().stream().filter(it -> it.replicas() == 1).toList(), () -> volumes.create(volumes.newName(), 1));
-volumes.write(volume);
-Snapshot _ = take(volume);
-volumes.write(volume);
-var _ = operator.call(VolumeCalls.MOVE, new VolumeCalls.Move(volume.name(), operator.any(volume.hosts()), null));
-}
+    /// The old replica must stay until the new one has the snapshot too.
+    private void moveOnlyCopy() throws IOException, InterruptedException {
+        VolumeRecord volume = operator.anyOrCreate(
+                () -> volumes.freeVolumes().stream()
+                        .filter(it -> it.replicas() == 1)
+                        .toList(),
+                () -> volumes.create(volumes.newName(), 1));
+        volumes.write(volume);
+        Snapshot _ = take(volume);
+        volumes.write(volume);
+        var _ = operator.call(
+                VolumeCalls.MOVE, new VolumeCalls.Move(volume.name(), operator.any(volume.hosts()), null));
+    }
 
-/// The hosts' transactions conflict, and each must still have its effect.
-private void limitAtOnce() throws IOException, InterruptedException {
-if (ledger.dataVolumes().size() < 2) {
-volumes.create(volumes.newName(), 2);
-}
-var _ = Task.map(ledger.dataVolumes(), it -> {
-limit(it.name(), 20L + operator.below(20), 0);
-return it;
-});
-}
+    /// The hosts' transactions conflict, and each must still have its effect.
+    private void limitAtOnce() throws IOException, InterruptedException {
+        if (ledger.dataVolumes().size() < 2) {
+            volumes.create(volumes.newName(), 2);
+        }
+        var _ = Task.map(ledger.dataVolumes(), it -> {
+            limit(it.name(), 20L + operator.below(20), 0);
+            return it;
+        });
+    }
 
     /// Returns a schedule for a volume, a guest or everything.
     ScheduleRequest anySchedule() throws IOException {
@@ -119,10 +128,10 @@ return it;
 
     void create(String label) throws IOException, InterruptedException {
         create(operator.any(ledger.dataVolumes()).name(), label);
-}
+    }
 
-private void create(String volume, String label) throws IOException, InterruptedException {
-String name = "@" + label;
+    private void create(String volume, String label) throws IOException, InterruptedException {
+        String name = "@" + label;
         Optional<String> guest = ledger.catalog().guestOf(volume);
         List<String> names = guest.isPresent() || !operator.oneIn(4)
                 ? List.of(guest.orElse(volume) + name)
@@ -233,8 +242,15 @@ String name = "@" + label;
     }
 
     private void cloneGuest() throws IOException, InterruptedException {
-        Snapshot source = operator.anyOrCreate(() -> ledger.snapshots().stream().filter(it -> it.guest() != null).toList(), () -> take(guests.diskOf(guests.anyGuest())));
-String name = operator.any(GuestMoves.NAMES.stream().filter(it -> operator.oneIn(8) || !GuestMoves.names(ledger.catalog()).contains(it)).toList());
+        Snapshot source = operator.anyOrCreate(
+                () -> ledger.snapshots().stream()
+                        .filter(it -> it.guest() != null)
+                        .toList(),
+                () -> take(guests.diskOf(guests.anyGuest())));
+        String name = operator.any(GuestMoves.NAMES.stream()
+                .filter(it ->
+                        operator.oneIn(8) || !GuestMoves.names(ledger.catalog()).contains(it))
+                .toList());
         SnapshotGroup group = new SnapshotIndex(ledger.catalog()).group(parts(source));
         Map<String, String> copies = Objects.requireNonNull(group.guest()).volumesOfCopy(name);
         for (Snapshot part : group.volumes()) {

@@ -60,8 +60,9 @@ record VolumeMoves(Operator operator, Ledger ledger) {
     /// Returns the volumes that the operator may write to.
     List<VolumeRecord> freeVolumes() {
         return ledger.dataVolumes().stream()
-                .filter(it ->
-                        !it.isReadOnly() && VolumeClaim.of(ledger.catalog(), it.name()).isEmpty() && ledger.catalog().guestOf(it.name()).isEmpty())
+                .filter(it -> !it.isReadOnly()
+                        && VolumeClaim.of(ledger.catalog(), it.name()).isEmpty()
+                        && ledger.catalog().guestOf(it.name()).isEmpty())
                 .toList();
     }
 
@@ -100,14 +101,14 @@ record VolumeMoves(Operator operator, Ledger ledger) {
     }
 
     VolumeRecord anyFree() throws IOException, InterruptedException {
-return operator.anyOrCreate(this::freeVolumes, () -> create(newName(), 2));
-}
+        return operator.anyOrCreate(this::freeVolumes, () -> create(newName(), 2));
+    }
 
-void write() throws IOException, InterruptedException {
-write(anyFree());
-}
+    void write() throws IOException, InterruptedException {
+        write(anyFree());
+    }
 
-void write(VolumeRecord volume) throws IOException {
+    void write(VolumeRecord volume) throws IOException {
         Contents contents = ledger.of(volume).contents;
         operator.use(volume, volume.name(), _ -> true, device -> {
             contents.write(device, operator.below(Contents.BLOCKS));

@@ -94,11 +94,11 @@ class GuestFaultsTest {
             assertEquals(steps, deposed.steps());
             CountingGuest _ = site.awaitBoot(VM, 2);
             site.awaitHealthy();
-// A connected writer keeps other hosts away by itself. Without one, only the fence does.
-site.stop(VM);
-for (SimulatedHost host : site.site.hosts()) {
-assertEquals(host.equals(site.hostOf(VM)), site.mayWrite(host, "vm1-vda"), host.name());
-}
+            // A connected writer keeps other hosts away by itself. Without one, only the fence does.
+            site.stop(VM);
+            for (SimulatedHost host : site.site.hosts()) {
+                assertEquals(host.equals(site.hostOf(VM)), site.mayWrite(host, "vm1-vda"), host.name());
+            }
             assertEquals(
                     List.of(),
                     site.ask(client ->
@@ -108,23 +108,23 @@ assertEquals(host.equals(site.hostOf(VM)), site.mayWrite(host, "vm1-vda"), host.
     }
 
     @Test
-void a_deposed_instance_cannot_write_after_its_successor_has_stopped() throws IOException {
-GuestSite.run(site -> {
-CountingGuest deposed = site.guest(VM);
-site.alpha.libvirt().setAvailable(false);
-site.setConnected(site.alpha, false);
-CountingGuest _ = site.awaitBoot(VM, 2);
-site.stop(VM);
-int steps = deposed.steps();
+    void a_deposed_instance_cannot_write_after_its_successor_has_stopped() throws IOException {
+        GuestSite.run(site -> {
+            CountingGuest deposed = site.guest(VM);
+            site.alpha.libvirt().setAvailable(false);
+            site.setConnected(site.alpha, false);
+            CountingGuest _ = site.awaitBoot(VM, 2);
+            site.stop(VM);
+            int steps = deposed.steps();
 
-site.setConnected(site.alpha, true);
-assertHolds(Duration.ofSeconds(30), () -> deposed.steps() == steps);
-assertFalse(site.mayWrite(site.alpha, "vm1-vda"));
-site.alpha.libvirt().setAvailable(true);
-});
-}
+            site.setConnected(site.alpha, true);
+            assertHolds(Duration.ofSeconds(30), () -> deposed.steps() == steps);
+            assertFalse(site.mayWrite(site.alpha, "vm1-vda"));
+            site.alpha.libvirt().setAvailable(true);
+        });
+    }
 
-@Test
+    @Test
     void a_guest_rides_out_a_stop_of_its_service() throws IOException {
         GuestSite.run(site -> {
             site.alpha.stop();
