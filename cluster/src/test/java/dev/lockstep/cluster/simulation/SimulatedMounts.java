@@ -11,6 +11,7 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
@@ -21,6 +22,9 @@ public final class SimulatedMounts implements MountServerLink {
 
     /// By the claim's ID.
     private final Map<String, ClaimedDisk> disks = new TreeMap<>();
+
+    /// The volume's name for each claim's ID.
+    private final Map<String, String> volumes = new TreeMap<>();
 
     /// What each freeze does before it returns.
     private Task.Action onFreeze = () -> {};
@@ -37,6 +41,7 @@ public final class SimulatedMounts implements MountServerLink {
             VolumeClaim claim = client.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(volume, null, force));
             ClaimedDisk disk = new ClaimedDisk(claim, host::client, host.network(), Site.EXPORT);
             disks.put(claim.id(), disk);
+            volumes.put(claim.id(), volume);
             disk.start();
             return disk;
         }
@@ -49,6 +54,14 @@ public final class SimulatedMounts implements MountServerLink {
         try (ClusterClient client = host.client()) {
             var _ = client.call(ClaimCalls.RELEASE, new ClaimCalls.Release(volume, host.name(), false));
         }
+    }
+
+    /// Returns the disks of a volume, including those that have failed or are still connecting.
+    public List<ClaimedDisk> disks(String volume) {
+        return disks.entrySet().stream()
+                .filter(it -> volume.equals(volumes.get(it.getKey())))
+                .map(Map.Entry::getValue)
+                .toList();
     }
 
     public void onFreeze(Task.Action action) {

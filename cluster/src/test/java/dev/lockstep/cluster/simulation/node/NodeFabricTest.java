@@ -51,7 +51,6 @@ final class NodeFabricTest {
 
     NodeFabricTest(@TempDir Path directory) {
         this.directory = directory;
-        SimulatedFiles.install();
     }
 
     private interface History {
@@ -61,8 +60,10 @@ final class NodeFabricTest {
     private List<String> simulate(long seed, History history) {
         List<String> trace = new ArrayList<>();
         try {
-            Simulator.run(
-                    seed, trace::add, () -> history.run(new World(Files.createTempDirectory(directory, "pools"))));
+            Simulator.run(seed, trace::add, () -> {
+                var _ = SimulatedFiles.install();
+                history.run(new World(Files.createTempDirectory(directory, "pools")));
+            });
         } catch (AssertionError e) {
             throw new AssertionError(e.getMessage() + "\n" + String.join("\n", trace), e);
         }
