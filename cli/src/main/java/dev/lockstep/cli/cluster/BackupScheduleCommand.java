@@ -127,6 +127,7 @@ public final class BackupScheduleCommand implements Callable<Integer> {
                             verifyRate == null ? null : verifyRate.count(),
                             takeOver));
             print(RecordJson.tree(status), ScheduleText.of(status));
+ ScheduleCommands.printWarning(status);
         }
 
         private Destination destination() throws IOException {

@@ -1,5 +1,7 @@
 package dev.lockstep.cli.cluster;
 
+import java.util.stream.Stream;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
@@ -13,6 +15,12 @@ import picocli.CommandLine.Mixin;
 /// The subcommands that the schedules of snapshots and of backups share.
 final class ScheduleCommands {
     private ScheduleCommands() {}
+
+    static void printWarning(ScheduleStatus status) {
+        if (status.warning() != null) {
+            System.err.println("warning: " + status.warning());
+        }
+    }
 
     abstract static class Listing extends ClientCommand {
         private final String kind;
@@ -42,9 +50,11 @@ final class ScheduleCommands {
         final void run(ClusterClient client) throws IOException, InterruptedException {
             ScheduleCalls.Selection selection = target.select(kind);
             var _ = client.call(ScheduleCalls.REMOVE, selection);
+            Target removed = Target.of(selection.volume(), selection.guest());
+            boolean isCovered = Stream.of(client.call(ScheduleCalls.LIST, new ScheduleCalls.Listing(kind))).flatMap(it -> it.runs().stream()).anyMatch(it -> it.subject().equals(removed));
             print(
                     Json.object().set("removed", ArgumentRecord.write(selection)),
-                    "Removed the schedule. Its %ss are kept.".formatted(kind));
+                    "Removed the schedule. Its %ss are kept.".formatted(kind) + (isCovered ? "\nThe schedule for all now covers %s, and prunes only later %ss.".formatted(removed, kind) : ""));
         }
     }
 }

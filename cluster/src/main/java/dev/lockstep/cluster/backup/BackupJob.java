@@ -157,7 +157,7 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                         run.schedule(),
                         OwnBackups.of(repository.manifest(), catalog, run.subject())
                                 .list(),
-                        run.health().damage().backups());
+                        run.health().damage().backups(), run.keptUntil());
                 Pruner pruner = new Pruner(repository, retention::manages, log);
                 pruner.prune(retention);
                 FormerBackups.prune(run, catalog, destination, repository, log);

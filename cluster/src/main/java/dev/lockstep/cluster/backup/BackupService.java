@@ -104,7 +104,7 @@ public final class BackupService implements AutoCloseable {
         }
         HostCalls.awaitLeases(host.local(), _ -> true);
         ClusterView view = host.store().refresh();
-        scheduler.check(view, schedule);
+        scheduler.editor().check(view, schedule);
         if (request.takeOver() || request.verifyInterval() != null || request.verifyRate() != null) {
             Feature.BACKUP_CHECKS.require(view);
         }
@@ -117,13 +117,13 @@ public final class BackupService implements AutoCloseable {
         } catch (IOException e) {
             throw unusable(host.name(), destination, e);
         }
-        boolean _ = Task.onDisk(() -> {
+        boolean hasEarlier = Task.onDisk(() -> {
                     destination.checkKey(
                             view.catalog().clusterId(),
-                            scheduler.subjects(view, schedule),
+                            scheduler.editor().subjects(view, schedule),
                             schedule.target().equals(Target.ALL));
                     root.markScheduled();
-                    return true;
+ return destination.hasRepository(schedule.target());
                 })
                 .await();
         // The schedule is useless unless a host has its destination, and even this one may have no lease.
@@ -136,7 +136,7 @@ public final class BackupService implements AutoCloseable {
                 throw unusable(other, destination, e);
             }
         }
-        return scheduler.put(schedule);
+        return scheduler.editor().put(schedule, hasEarlier);
     }
 
     private static Map<String, String> settings(SetSchedule request, Destination destination, String id) {

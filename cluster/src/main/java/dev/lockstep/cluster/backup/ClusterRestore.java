@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.backup;
 
+import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Restorer;
@@ -413,7 +414,7 @@ public final class ClusterRestore {
         }
         // A service of an earlier release could not end the restore, and rejects this.
         var _ = client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(List.of()));
-        String suffix = "@before-restore-" + Names.randomId().substring(0, 8);
+        String suffix = "@" + Snapshot.RESTORE_PREFIX + Names.randomId().substring(0, 8);
         List<String> names = volumes.stream().map(it -> it + suffix).toList();
         var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(names, false, false, true));
         AtomicBoolean hasBegun = new AtomicBoolean();

@@ -62,6 +62,17 @@ public record Destination(
         return of(root(), subject);
     }
 
+    /// Whether a volume or a guest may have a repository here; for [Target#ALL], whether any may.
+    boolean hasRepository(Target target) {
+        try {
+            Location root = root();
+            return target.equals(Target.ALL) ? !root.repositories().equals(List.of(root)) : Repository.exists(of(root, target));
+        } catch (IOException _) {
+            // Its runs report the damage.
+            return true;
+        }
+    }
+
     /// Rejects a key, or the lack of one, that does not fit the encrypted backups of these volumes and guests.
     ///
     /// @param all whether the schedule covers later ones too. If no present one has encrypted backups, the key

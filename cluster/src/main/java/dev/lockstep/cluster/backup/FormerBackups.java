@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.backup;
 
+import java.time.Instant;
+import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
@@ -22,7 +24,7 @@ import java.util.stream.Stream;
 /// @param successors the guest's complete backups of the volume
 /// @param verifier of the guest's repository
 record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verifier verifier) implements Pruner.Policy {
-    /// Prunes the repositories of those of a guest's volumes that have no schedule of their own.
+    /// Prunes the repositories of a guest's volumes, as far as [ScheduledRun#formerKeptUntil] allows.
     ///
     /// @param current the repository that the run has written to
     static void prune(
@@ -31,8 +33,9 @@ record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verif
         Verifier verifier = new Verifier(current, Verifier.Depth.CHECKSUM);
         for (String name : catalog.volumes().keySet()) {
             Target volume = Target.volume(name);
+ Instant keptUntil = run.formerKeptUntil(name);
             if (!catalog.guestOf(name).map(Target::guest).equals(Optional.of(run.subject()))
-                    || run.hasOwnSchedule(name)
+                    || keptUntil.isAfter(Time.now())
                     || !Repository.exists(destination.locate(volume))
                     || Repository.readManifest(destination.locate(volume))
                             .backups()
@@ -46,7 +49,7 @@ record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verif
             try (Repository former = destination.open(volume, Repository.Access.PRUNE)) {
                 new Pruner(
                                 former,
-                                OwnBackups.of(former.manifest(), catalog, volume)
+                                OwnBackups.of(former.manifest().only(it -> it.instant().isAfter(keptUntil)), catalog, volume)
                                         .list()::contains,
                                 it -> log.accept(volume + ": " + it))
                         .prune(new FormerBackups(run.schedule().keep(), successors, verifier));

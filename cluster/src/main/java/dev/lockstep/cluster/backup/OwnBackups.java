@@ -25,8 +25,7 @@ import org.jspecify.annotations.Nullable;
 record OwnBackups(Manifest manifest, List<Manifest.Backup> list) {
     static OwnBackups of(Manifest manifest, Catalog catalog, Target subject) {
         Set<String> ids = catalog.volumes().values().stream()
-                .filter(it -> subject.equals(Target.volume(it.name()))
-                        || catalog.guestOf(it.name()).map(Target::guest).equals(Optional.of(subject)))
+                .filter(it -> subject.includes(catalog, it.name()))
                 .map(VolumeRecord::id)
                 .collect(Collectors.toSet());
         return new OwnBackups(

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.backup;
 
+import java.time.Instant;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.RetentionPolicy;
@@ -15,13 +16,14 @@ import java.util.function.Predicate;
 /// After `--take-over`, the other backups that existed then count as earlier backups of the same series.
 ///
 /// @param damaged the IDs of the backups that are known to be damaged. They displace no intact one
-record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Integer> damaged) implements Pruner.Policy {
+/// @param keptUntil the time up to which backups are left alone
+record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Integer> damaged, Instant keptUntil) implements Pruner.Policy {
     /// The key of the setting with the time of `--take-over`, in seconds since the epoch.
     static final String TAKE_OVER = "take-over";
 
     /// Whether the schedule may remove a backup.
     boolean manages(Manifest.Backup backup) {
-        return own.contains(backup) || backup.instant().getEpochSecond() <= schedule.number(TAKE_OVER, -1);
+        return backup.instant().isAfter(keptUntil) && (own.contains(backup) || backup.instant().getEpochSecond() <= schedule.number(TAKE_OVER, -1));
     }
 
     @Override

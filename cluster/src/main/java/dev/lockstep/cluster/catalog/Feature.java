@@ -39,6 +39,7 @@ public enum Feature {
     /// Earlier releases report a replica that waits for its start as empty.
     QUEUED_STARTS("starting replicas in turns", 3),
     BACKUP_CHECKS("verifying, forcing or taking over backups", 3),
+    REMOVED_SCHEDULES("keeping the schedule for all from pruning what it has left", 4),
     ;
 
     private final String description;

@@ -58,6 +58,11 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
             }
         }
 
+        private boolean includes(Keep other) {
+            Retention less = other.retention;
+            return retention.last() >= less.last() && retention.hourly() >= less.hourly() && retention.daily() >= less.daily() && retention.weekly() >= less.weekly() && retention.monthly() >= less.monthly() && ZoneId.of(zone).getRules().equals(ZoneId.of(other.zone).getRules());
+        }
+
         /// Returns the items to keep, oldest first.
         public <T> List<T> select(List<T> oldestFirst, Function<T, Instant> time) {
             return retention.select(oldestFirst, time, ZoneId.of(zone));
@@ -84,6 +89,15 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
     /// Whether the schedule may apply to the volume or guest with this ID.
     boolean admits(String subjectId) {
         return settings.getOrDefault(GUEST_UUID, subjectId).equals(subjectId);
+    }
+
+    boolean isBoundTo(String uuid) {
+        return uuid.equals(settings.get(GUEST_UUID));
+    }
+
+    /// Whether this schedule continues the series of another one, and prunes nothing earlier than that would.
+    boolean keepsAsLongAs(Schedule other) {
+        return keep.includes(other.keep) && intervalSeconds >= other.intervalSeconds && location().equals(other.location()) && other.admits(settings.getOrDefault(GUEST_UUID, ""));
     }
 
     /// Returns the location of backups; an empty text for snapshots.

@@ -30,7 +30,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class ScheduleIndex {
-    private static final String SCHEDULES = "schedules/";
+    static final String SCHEDULES = "schedules/";
     static final String RUNS = "schedule-runs/";
 
     /// The longest time from the first backup to its verification, which then competes less with other first backups.
@@ -50,7 +50,7 @@ public final class ScheduleIndex {
         }
 
         String key(String kind) {
-            return RUNS + kind + "/" + subject.key();
+            return runsKey(kind, subject);
         }
 
         boolean is(String kind) {
@@ -89,6 +89,18 @@ public final class ScheduleIndex {
         return SCHEDULES + kind + "/" + target.key();
     }
 
+    static String runsKey(String kind, Target subject) {
+        return RUNS + kind + "/" + subject.key();
+    }
+
+    /// Adds the deletion of its present and removed schedules to the edit that deletes a volume or a guest.
+    public static void deleteFor(Catalog catalog, Target target, CatalogEdit edit) {
+        Stream.of(Schedule.SNAPSHOT, Schedule.BACKUP)
+                .flatMap(kind -> Stream.of(key(kind, target), RetentionScope.key(kind, target)))
+                .filter(key -> catalog.get(key).isPresent())
+                .forEach(edit::delete);
+    }
+
     /// Returns the schedules that were set for a volume or a guest, by their keys.
     public static Map<String, Schedule> setFor(Catalog catalog, Target target) {
         Map<String, Schedule> schedules = catalog.records(SCHEDULES, Schedule.class);
@@ -98,7 +110,7 @@ public final class ScheduleIndex {
 
     /// Returns the schedule of a kind that applies to a volume or a guest, if a run has succeeded.
     public static Optional<Schedule> succeeded(Catalog catalog, String kind, Target subject) {
-        return catalog.record(RUNS + kind + "/" + subject.key(), RunRecord.class)
+        return catalog.record(runsKey(kind, subject), RunRecord.class)
                 .filter(it -> it.goodMs() > 0)
                 .flatMap(runs -> catalog.record(key(kind, subject), Schedule.class)
                         .filter(it -> it.admits(runs.subjectId()))
@@ -108,7 +120,7 @@ public final class ScheduleIndex {
     /// Whether the last scheduled run of a kind has failed for a volume, or for its guest.
     public static boolean isFailing(Catalog catalog, String kind, String volume) {
         return Stream.concat(Stream.of(Target.volume(volume)), catalog.guestOf(volume).map(Target::guest).stream())
-                .flatMap(it -> catalog.record(RUNS + kind + "/" + it.key(), RunRecord.class).stream())
+                .flatMap(it -> catalog.record(runsKey(kind, it), RunRecord.class).stream())
                 .anyMatch(it -> it.failures() > 0);
     }
 

@@ -53,7 +53,7 @@ record ScheduleReport(ScheduleIndex index, long nowMs) {
                 }
             }
         }
-        return new ScheduleStatus(schedule, runs, notes);
+        return new ScheduleStatus(schedule, runs, notes, null);
     }
 
     private Optional<String> verificationError(Assignment task) {

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.schedule;
 
+import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.cluster.advice.Note;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -8,9 +9,10 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param runs one for each volume or guest that it covers
 /// @param notes what needs attention, one message each
+/// @param warning only in the reply that sets a schedule, if it may prune what an earlier one would have kept
 ///
 /// @hidden
-public record ScheduleStatus(Schedule schedule, List<Runs> runs, List<Note> notes) {
+public record ScheduleStatus(Schedule schedule, List<Runs> runs, List<Note> notes, @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String warning) {
     /// The runs on one volume or guest. Times are in the format of RFC 3339, and null for never.
     ///
     /// @param runningOn the host of the run that is under way; null if there is none

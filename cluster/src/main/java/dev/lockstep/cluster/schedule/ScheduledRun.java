@@ -53,12 +53,19 @@ public final class ScheduledRun {
                 && time.toEpochMilli() / task.intervalMs() == claim.startMs() / task.intervalMs();
     }
 
-    /// Whether a volume has a schedule of this kind that names it.
-    public boolean hasOwnSchedule(String volume) {
-        return store.view()
-                .catalog()
-                .get(ScheduleIndex.key(schedule().kind(), Target.volume(volume)))
-                .isPresent();
+    /// Returns the time up to which the retention must keep all backups or snapshots of the subject.
+    public Instant keptUntil() {
+        return Instant.ofEpochMilli(scope().keptUntilMs(subject(), begun));
+    }
+
+    /// Returns the time up to which the retention must keep all that a volume had before it joined the guest.
+    public Instant formerKeptUntil(String volume) {
+        RetentionScope scope = scope();
+        return Instant.ofEpochMilli(scope.isReplaced(subject(), subjectId()) ? Long.MAX_VALUE : scope.formerKeptUntilMs(Target.volume(volume)));
+    }
+
+    private RetentionScope scope() {
+        return new RetentionScope(store.view().catalog(), schedule());
     }
 
     /// Returns the present state of the subject's backups, without I/O.

@@ -30,12 +30,12 @@ import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Stores schedules, and executes the runs that fall to this host. Thread-safe.
+/// Executes the scheduled runs that fall to this host. Thread-safe.
 ///
 /// @hidden
 public final class Scheduler implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofMillis(500);
-    private static final int BATCH_KEYS = CatalogEdit.KEYS_MAX - 1;
+    
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     /// The work of one kind of schedule.
@@ -151,49 +151,9 @@ public final class Scheduler implements AutoCloseable {
         loop.start();
     }
 
-    /// Stores a schedule, which replaces that of the same kind and target, and returns its status.
-    ///
-    /// @throws IOException if it is invalid, its target does not exist, or a host is not upgraded
-    public ScheduleStatus put(Schedule schedule) throws IOException, InterruptedException {
-        ClusterView stored = change(view -> {
-            check(view, schedule);
-            return new CatalogEdit()
-                    .put(
-                            ScheduleIndex.key(schedule.kind(), schedule.target()),
-                            index(view).bind(schedule));
-        });
-        return index(stored).status(index(stored).bind(schedule), Time.now().toEpochMilli());
-    }
-
-    /// Changes schedules, and forgets the runs that no schedule covers any more, or whose location has changed.
-    private ClusterView change(CatalogStore.Change change) throws IOException, InterruptedException {
-        List<String> outdated = new ArrayList<>();
-        ClusterView stored = store.update(view -> {
-            CatalogEdit edit = change.decide(view);
-            Map<String, String> before = index(view).locations();
-            Map<String, String> after = index(view).with(edit).locations();
-            outdated.clear();
-            view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
-                    .filter(key -> !Objects.equals(before.get(key), after.get(key)))
-                    .forEach(outdated::add);
-            return forget(edit, outdated, 0);
-        });
-        for (int done = BATCH_KEYS; done < outdated.size(); done += BATCH_KEYS) {
-            CatalogEdit edit = forget(new CatalogEdit(), outdated, done);
-            stored = store.update(_ -> edit);
-        }
-        return stored;
-    }
-
-    private static CatalogEdit forget(CatalogEdit edit, List<String> keys, int start) {
-        keys.stream().skip(start).limit(BATCH_KEYS).forEach(edit::delete);
-        return edit;
-    }
-
-    /// Returns the volumes and guests that a schedule would cover, without I/O.
-    public List<Target> subjects(ClusterView view, Schedule schedule) {
-        return index(view).tasks(schedule).stream().map(Assignment::subject).toList();
-    }
+    public ScheduleEditor editor() {
+ return new ScheduleEditor(store, this::index);
+}
 
     /// Returns the last runs of the volumes and guests that have had a backup and are not getting one, without I/O.
     public List<ScheduledRun> completedBackups(ClusterView view) {
@@ -204,25 +164,6 @@ public final class Scheduler implements AutoCloseable {
                         && index.runs(it).claim() == null)
                 .map(it -> new ScheduledRun(store, it, index.runs(it)))
                 .toList();
-    }
-
-    /// Rejects a schedule as [#put] does, without I/O.
-    public void check(ClusterView view, Schedule schedule) throws IOException {
-        if (schedule.keep().retention().keepsNothing()) {
-            throw new IOException(
-                    "it would keep no %s; pass a --keep option with 1 or more".formatted(schedule.kind()));
-        }
-        if (schedule.settings().containsKey(Schedule.QUIESCE)
-                && schedule.target().type() == Target.Type.VOLUME
-                && VolumeClaim.holderOf(view.catalog(), schedule.target().name())
-                        .isEmpty()) {
-            throw new IOException("--quiesce needs --guest or --all, or a mounted volume");
-        }
-        Feature.SCHEDULES.require(view);
-        Target.Type type = schedule.target().type();
-        if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
-            throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));
-        }
     }
 
     /// Returns the schedules of all kinds with their runs, without I/O.
@@ -238,7 +179,7 @@ public final class Scheduler implements AutoCloseable {
         return List.of(
                 ScheduleCalls.LIST.serve(it -> list(it.kind())),
                 ScheduleCalls.RUN.serve(it -> request(it.kind(), Target.of(it.volume(), it.guest()), it.full())),
-                ScheduleCalls.REMOVE.perform(it -> remove(it.kind(), Target.of(it.volume(), it.guest()))));
+                ScheduleCalls.REMOVE.perform(it -> editor().remove(it.kind(), Target.of(it.volume(), it.guest()))));
     }
 
     private ScheduleStatus[] list(String kind) throws IOException, InterruptedException {
@@ -279,21 +220,6 @@ public final class Scheduler implements AutoCloseable {
             return tasks.stream().map(Assignment::subject).toArray(Target[]::new);
         } catch (IOException e) {
             throw new IOException("cannot run the %s of %s: %s".formatted(kind, target, e.getMessage()), e);
-        }
-    }
-
-    /// Removes a schedule. A run that is under way is interrupted.
-    private void remove(String kind, Target target) throws IOException, InterruptedException {
-        String key = ScheduleIndex.key(kind, target);
-        try {
-            ClusterView _ = change(view -> {
-                if (view.catalog().get(key).isEmpty()) {
-                    throw new IOException("there is no such schedule");
-                }
-                return new CatalogEdit().delete(key);
-            });
-        } catch (IOException e) {
-            throw new IOException("cannot remove the schedule of %s: %s".formatted(target, e.getMessage()), e);
         }
     }
 

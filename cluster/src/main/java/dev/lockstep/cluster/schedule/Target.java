@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.schedule;
 
+import dev.lockstep.cluster.catalog.Catalog;
+import java.util.Optional;
 import dev.lockstep.cluster.catalog.Names;
 import java.util.Locale;
 import java.util.Objects;
@@ -46,6 +48,15 @@ public record Target(Type type, String name) {
 
     public static Target guest(String name) {
         return new Target(Type.GUEST, name);
+    }
+
+    /// Whether a volume is this target or a part of it.
+    public boolean includes(Catalog catalog, String volume) {
+        return switch (type) {
+            case ALL -> true;
+            case VOLUME -> name.equals(volume);
+            case GUEST -> catalog.guestOf(volume).equals(Optional.of(name));
+        };
     }
 
     /// Returns the end of its keys in the catalog.

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.snapshot;
 
+import java.util.Set;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -63,11 +64,12 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
         return List.copyOf(usedBytes(snapshot.volumeId(), snapshot.id()).keySet());
     }
 
-    /// Returns the space of a volume's snapshots on the host where they take the most.
+    /// Returns the space of a volume's snapshots on the host where they take the most, without those of restores.
     long usedBytes(VolumeRecord volume) {
+        Set<String> exempt = new SnapshotIndex(view.catalog()).of(volume).stream().filter(Snapshot::isOfRestore).map(Snapshot::id).collect(Collectors.toSet());
         return holdings(volume.id()).values().stream()
                 .flatMap(it -> Stream.ofNullable(it.usedBytes()))
-                .mapToLong(used -> used.values().stream().mapToLong(it -> it).sum())
+                .mapToLong(used -> used.entrySet().stream().filter(it -> !exempt.contains(it.getKey())).mapToLong(Map.Entry::getValue).sum())
                 .max()
                 .orElse(0);
     }

@@ -32,6 +32,10 @@ public record Snapshot(
         Owner owner,
         boolean quiesced,
         @Nullable GuestPart guest) {
+    /// Begins the name of a restore's snapshot, before 8 hexadecimal digits.
+    public static final String RESTORE_PREFIX = "before-restore-";
+
+    private static final Pattern RESTORE_NAME = Pattern.compile(RESTORE_PREFIX + "[0-9a-f]{8}");
     private static final Pattern ID = Pattern.compile("[0-9a-f]{32}");
 
     /// What has taken a snapshot, and deletes it. The names are stored in the catalog.
@@ -75,6 +79,11 @@ public record Snapshot(
 
     static boolean isId(String text) {
         return ID.matcher(text).matches();
+    }
+
+    /// Whether a restore has taken it. Once the restore has ended, the catalog records that only in the name.
+    boolean isOfRestore() {
+        return owner == Owner.RESTORE || RESTORE_NAME.matcher(name).matches();
     }
 
     /// Returns `VOLUME@NAME`, which is also the name of its export.

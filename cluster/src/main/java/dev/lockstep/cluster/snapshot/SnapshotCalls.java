@@ -76,7 +76,7 @@ public final class SnapshotCalls {
     /// A volume's limits, and how much of each it uses.
     ///
     /// @param count the snapshots that count towards the limit
-    /// @param usedBytes the space of all snapshots on the host where they take the most
+    /// @param usedBytes the space that counts towards the limit, on the host where it is largest
     public record Usage(SnapshotLimits limits, long count, long usedBytes) {}
 
     public record Recover(

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.snapshot;
 
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
@@ -85,7 +86,10 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
 
     private ScheduleStatus schedule(SnapshotCalls.SetSchedule request) throws IOException, InterruptedException {
         Map<String, String> settings = request.quiesce() ? Map.of(Schedule.QUIESCE, "true") : Map.of();
-        return scheduler.put(request.schedule().toSchedule(Schedule.SNAPSHOT, settings));
+        Schedule schedule = request.schedule().toSchedule(Schedule.SNAPSHOT, settings);
+        Catalog catalog = host.store().refresh().catalog();
+        boolean hasEarlier = new SnapshotIndex(catalog).all().stream().anyMatch(it -> it.owner() == Snapshot.Owner.SCHEDULE && schedule.target().includes(catalog, it.volume()));
+        return scheduler.editor().put(schedule, hasEarlier);
     }
 
     private SnapshotStatus[] list(Listing request) throws IOException, InterruptedException {

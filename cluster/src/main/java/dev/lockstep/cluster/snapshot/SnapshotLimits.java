@@ -12,7 +12,7 @@ import java.util.Optional;
 /// The limits at which a volume's new snapshots are rejected. They never fail a write or delete a snapshot.
 ///
 /// @param count the most snapshots of users and schedules; 0 for no limit
-/// @param spaceBytes the space of all snapshots on one host; 0 for no limit
+/// @param spaceBytes the space of the snapshots on one host, except those of restores; 0 for no limit
 ///
 /// @hidden
 public record SnapshotLimits(long count, long spaceBytes) {
@@ -39,7 +39,7 @@ public record SnapshotLimits(long count, long spaceBytes) {
     /// Returns the snapshots that count, oldest first.
     static List<Snapshot> counted(Catalog catalog, VolumeRecord volume) {
         return new SnapshotIndex(catalog)
-                .of(volume).stream().filter(it -> appliesTo(it.owner())).toList();
+                .of(volume).stream().filter(it -> appliesTo(it.owner()) && !it.isOfRestore()).toList();
     }
 
     /// Describes the limit that a volume has reached; empty if there is none.

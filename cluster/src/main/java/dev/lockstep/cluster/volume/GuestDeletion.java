@@ -261,9 +261,7 @@ public record GuestDeletion(LocalHost host, VolumeDeletion volumes, GuestService
     private CatalogEdit edit(ClusterView view, Plan plan) throws IOException {
         CatalogEdit edit = new CatalogEdit();
         guests.stored().delete(view, plan.guest().name(), edit);
-        ScheduleIndex.setFor(view.catalog(), Target.guest(plan.guest().name()))
-                .keySet()
-                .forEach(edit::delete);
+        ScheduleIndex.deleteFor(view.catalog(), Target.guest(plan.guest().name()), edit);
         for (VolumeRecord volume : plan.volumes()) {
             VolumeDeletion.addTo(edit, view.catalog(), volume);
         }

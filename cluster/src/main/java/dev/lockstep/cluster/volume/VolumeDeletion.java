@@ -68,7 +68,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
     static void addTo(CatalogEdit edit, Catalog catalog, VolumeRecord volume) throws IOException {
         VolumeClaim.requireNoHolder(catalog, volume.name());
         edit.delete(catalog.current(volume).orElseThrow(() -> new IOException("it was deleted meanwhile")));
-        ScheduleIndex.setFor(catalog, Target.volume(volume.name())).keySet().forEach(edit::delete);
+        ScheduleIndex.deleteFor(catalog, Target.volume(volume.name()), edit);
         Stream.of(VolumeSettings.key(volume), ClusterView.differenceKey(volume), Catalog.GUEST_VOLUMES + volume.name())
                 .filter(key -> catalog.get(key).isPresent())
                 .forEach(edit::delete);

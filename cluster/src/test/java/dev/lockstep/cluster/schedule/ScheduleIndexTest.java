@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.schedule;
 
+import java.util.function.Function;
 import dev.lockstep.cluster.catalog.HostVersion;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -125,6 +126,24 @@ class ScheduleIndexTest {
         edit.put("versions/a", HostVersion.CURRENT).put("versions/b", HostVersion.CURRENT);
         assertEquals(List.of(), index().status(backups, 6 * HOUR_MS).notes());
         assertNote("the verification of the backups of the volume 'data' is overdue", backups, 7 * HOUR_MS);
+    }
+
+    @Test
+    void a_retention_spares_what_it_reaches_without_a_command() {
+        Schedule all = schedule(Target.ALL);
+        Target guest = Target.guest("vm1");
+        Target disk = Target.volume("disk");
+        Function<Schedule, RetentionScope> scope = it -> new RetentionScope(Catalog.EMPTY.with(edit), it);
+        RunRecord runs = RunRecord.never("uuid").dueSince(7);
+        assertEquals(0, scope.apply(all).keptUntilMs(guest, runs));
+        assertEquals(0, scope.apply(all).formerKeptUntilMs(disk));
+
+        Schedule shorter = new Schedule(Schedule.SNAPSHOT, guest, 60, all.keep(), Map.of()).boundTo("uuid");
+        edit.put(ScheduleIndex.key(Schedule.SNAPSHOT, guest), shorter);
+        assertEquals(Long.MAX_VALUE, scope.apply(shorter).formerKeptUntilMs(disk), "a volume joins");
+        assertEquals(Long.MAX_VALUE, scope.apply(all).keptUntilMs(guest, runs), "a run is under way");
+        assertEquals(7, scope.apply(all).keptUntilMs(Target.guest("renamed"), runs));
+        assertEquals(7, scope.apply(all).keptUntilMs(guest, RunRecord.never("namesake").dueSince(7)));
     }
 
     private void assertNote(String text, Schedule schedule, long nowMs) {

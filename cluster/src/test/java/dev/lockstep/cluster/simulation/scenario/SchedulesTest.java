@@ -1,5 +1,9 @@
 package dev.lockstep.cluster.simulation.scenario;
 
+import dev.lockstep.block.BlockDevice;
+import java.util.List;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.snapshot.SnapshotStatus;
 import dev.lockstep.cluster.backup.BackupCalls;
 import dev.lockstep.cluster.backup.Destination;
 import java.time.Duration;
@@ -107,6 +111,67 @@ class SchedulesTest {
             }
             backups.backUp(true);
             backups.awaitHealthy();
+        });
+    }
+
+    private static ScheduleStatus setSnapshots(Backups backups, ScheduleRequest request) throws IOException, InterruptedException {
+        return backups.client().call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request, false));
+    }
+
+    private static List<String> scheduled(Backups backups) throws IOException, InterruptedException {
+        return backups.snapshots(Snapshot.Owner.SCHEDULE).stream().map(SnapshotStatus::name).toList();
+    }
+
+    @Test
+    void no_change_of_schedules_prunes_existing_backups_without_a_warning() throws IOException {
+        BackupsTest.run(backups -> {
+            assertNull(backups.set(9, 0, false).warning());
+            backups.backUp(true);
+            assertNull(backups.set(10, 0, false).warning());
+            assertNotNull(backups.set(9, 0, false).warning());
+            var _ = set(backups, request(null, YEAR_SECONDS, 1), 0);
+            var _ = backups.client().call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, VOLUME, null));
+            backups.backUp(true);
+            backups.backUp(true);
+            assertEquals(List.of(1, 2, 4), backups.ids());
+
+            assertNotNull(set(backups, request(null, YEAR_SECONDS - 1, 1), 0).warning());
+            assertNotNull(set(backups, request(VOLUME, YEAR_SECONDS, 2), 0).warning());
+            var _ = backups.client().call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, null));
+            backups.backUp(true);
+            assertEquals(List.of(4, 5), backups.ids());
+        });
+    }
+
+    @Test
+    void the_schedule_for_all_keeps_the_snapshots_of_a_removed_one() throws IOException {
+        BackupsTest.run(backups -> {
+            assertNull(setSnapshots(backups, request(VOLUME, 5, 99)).warning());
+            var _ = await(() -> scheduled(backups), it -> it.size() == 3);
+            var _ = backups.client().call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.SNAPSHOT, VOLUME, null));
+            List<String> kept = scheduled(backups);
+            var _ = setSnapshots(backups, request(null, 5, 1));
+            Time.sleep(Duration.ofSeconds(20));
+            assertTrue(await(() -> scheduled(backups), it -> it.size() == kept.size() + 1).containsAll(kept));
+            assertNotNull(setSnapshots(backups, request(VOLUME, 5, 1)).warning());
+            var _ = await(() -> scheduled(backups), it -> it.size() == 1);
+        });
+    }
+
+    @Test
+    void the_snapshot_of_a_restore_counts_towards_no_limit() throws IOException {
+        BackupsTest.run(backups -> {
+            var _ = backups.set(9, 0, false);
+            backups.restore();
+            try (BlockDevice disk = backups.cluster().open("alpha")) {
+                VolumeSite.write(disk, 7);
+            }
+            long restoreBytes = backups.snapshots(Snapshot.Owner.USER).getFirst().usedBytes();
+            assertTrue(restoreBytes > 0);
+            long others = backups.snapshots(Snapshot.Owner.BACKUP).getFirst().usedBytes();
+            var _ = backups.client().call(SnapshotCalls.LIMIT, new SnapshotCalls.Limit(VOLUME, 1L, others + restoreBytes));
+            var _ = setSnapshots(backups, request(VOLUME, YEAR_SECONDS, 1));
+            var _ = await(() -> scheduled(backups), it -> it.size() == 1);
         });
     }
 }
