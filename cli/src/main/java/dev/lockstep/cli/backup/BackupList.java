@@ -1,5 +1,6 @@
 package dev.lockstep.cli.backup;
 
+import dev.lockstep.cluster.backup.SourceIds;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
@@ -70,6 +71,7 @@ final class BackupList {
                         Sizes.human(image.bytes()),
                         disk.name()
                                 + (backup.pinned() ? " (pinned)" : "")
+ + SourceIds.label(backup)
                                 + (disk.lost().isEmpty()
                                         ? ""
                                         : " (incomplete, %s lost)".formatted(Sizes.human(disk.lostBytes())))
@@ -86,6 +88,7 @@ final class BackupList {
                     .put("id", backup.id())
                     .put("time", backup.time())
                     .put("pinned", backup.pinned())
+.put("freezeFailed", SourceIds.hasFailedFreeze(backup))
                     .put("repo", repository.toString())
                     .putArray("disks");
             for (Manifest.Disk disk : backup.disks()) {

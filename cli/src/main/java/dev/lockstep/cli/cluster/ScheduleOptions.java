@@ -48,11 +48,16 @@ final class ScheduleOptions {
             description = "The interval, in seconds or with the unit m, h or d. The first run begins at once.")
     private Duration interval = Duration.ZERO;
 
+    @Option(names = "--at", paramLabel = "HH:MM", description = "The local time of day from which the intervals count. Default: midnight UTC.")
+    private @Nullable String at;
+
+    @Option(names = "--time-zone", paramLabel = "ZONE", description = "The time zone of --at and of the --keep options, such as Europe/Berlin. Default: this host's.")
+    private @Nullable String zone;
+
     @Mixin
     private RetentionOptions keep = new RetentionOptions();
 
-    /// Returns the argument `schedule` of a QMP command. Days, weeks and months are those of this host's time
-    /// zone.
+    /// Returns the argument `schedule` of a QMP command.
     ScheduleRequest request(String kind) {
         Retention retention = keep.retention();
         if (interval.toNanosPart() != 0) {
@@ -68,6 +73,6 @@ final class ScheduleOptions {
                 retention.daily(),
                 retention.weekly(),
                 retention.monthly(),
-                ZoneId.systemDefault().getId());
+                zone == null ? ZoneId.systemDefault().getId() : zone, at);
     }
 }

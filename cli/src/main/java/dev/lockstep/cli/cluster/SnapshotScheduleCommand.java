@@ -44,7 +44,7 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
         @Option(
                 names = "--quiesce",
                 description =
-                        "Freeze the file systems of mounted volumes, and those of guests through their guest agent.")
+                        "Freeze the file systems of mounted volumes, and those of guests through their guest agent. If that fails, the snapshot is crash-consistent, and the status warns.")
         private boolean quiesce;
 
         @Override

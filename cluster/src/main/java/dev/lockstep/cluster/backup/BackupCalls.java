@@ -37,7 +37,14 @@ public final class BackupCalls {
             @Argument(
                     value = "Apply the retention also to the backups that are in the repositories now.",
                     otherwise = "false")
-            boolean takeOver) {}
+            boolean takeOver,
+
+            @Argument(value = "The bytes per second that each host copies and prunes; 0 for no limit.", otherwise = "0") long rate) {
+        /// Describes a schedule without a rate limit.
+        public SetSchedule(ScheduleRequest schedule, String destination, boolean compress, boolean quiesce, @Nullable Long verifyInterval, @Nullable Long verifyRate, boolean takeOver) {
+            this(schedule, destination, compress, quiesce, verifyInterval, verifyRate, takeOver, 0);
+        }
+    }
 
     public record EndRestore(
             @Argument("The volumes that have been overwritten.")

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.backup;
 
+import java.util.Map;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
@@ -39,7 +40,9 @@ import org.slf4j.LoggerFactory;
 
 /// One scheduled backup of a volume or a guest, and the pruning after it. The repository's lock excludes a run
 /// on another host.
-record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations destinations) implements Scheduler.Job {
+///
+/// @param budgets by the schedule's target, so that its runs on this host share its rate
+record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations destinations, Map<Target, ReadPacer.Budget> budgets) implements Scheduler.Job {
     // The keys of a schedule's settings.
 
     static final String DESTINATION = "destination";
@@ -89,14 +92,14 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
 
     /// A complete backup.
     ///
-    /// @param losses describes the blocks that its snapshot could not supply, and the ISO images that it lacks
+    /// @param losses describes a failed freeze, the blocks that its snapshot could not supply, and missing ISO images
     /// @param needsEarlier whether an earlier backup has such an image, and so may have its last copy
     private record Result(int id, Instant time, List<String> losses, boolean needsEarlier) {}
 
-    private Result describe(Manifest manifest, Manifest.Backup backup, Instant time) {
+    private Result describe(Manifest manifest, Manifest.Backup backup, Instant time, @Nullable String freezeError) {
         SnapshotIndex index = new SnapshotIndex(host.store().view().catalog());
         List<VolumeRecord> media = index.all().stream()
-                .filter(it -> it.id().equals(backup.sourceId()))
+                .filter(it -> it.id().equals(SourceIds.snapshotId(backup)))
                 .flatMap(it -> index.guestOf(it).stream())
                 .limit(1)
                 .flatMap(it -> it.readOnlyVolumes(index.catalog()).stream())
@@ -108,8 +111,11 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                         "backup %d lacks the ISO image %s, which was unavailable or damaged; repair that volume or eject the image, and run the backup again"
                                 .formatted(backup.id(), medium.name()));
         Stream<String> lost = backup.disks().stream().flatMap(it -> Stream.ofNullable(manifest.loss(it)));
+        Stream<String> unfrozen = SourceIds.hasFailedFreeze(backup)
+                ? Stream.of("backup %d is only crash-consistent: %s".formatted(backup.id(), Objects.requireNonNullElse(freezeError, "the freeze has failed; run the backup again")))
+                : Stream.empty();
         boolean needsEarlier = media.stream().anyMatch(it -> manifest.head(MediaBackup.history(it)) != null);
-        return new Result(backup.id(), time, Stream.concat(lost, omitted).toList(), needsEarlier);
+        return new Result(backup.id(), time, Stream.concat(unfrozen, Stream.concat(lost, omitted)).toList(), needsEarlier);
     }
 
     private Result backUp(ScheduledRun run, Destination destination, BackupHealth before, Consumer<String> log)
@@ -121,26 +127,26 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             OwnBackups own = OwnBackups.of(repository.manifest(), catalog, subject);
             run.update(own::withoutRemoved);
             Optional<Manifest.Backup> last = own.newest();
-            String base = last.map(Manifest.Backup::sourceId).orElse(null);
+            String base = last.map(SourceIds::snapshotId).orElse(null);
             deleteSnapshots(run, base);
             Optional<Instant> attempt = last.flatMap(backup -> new SnapshotIndex(catalog)
                     .all().stream()
-                            .filter(it -> it.id().equals(backup.sourceId()))
+                            .filter(it -> it.id().equals(SourceIds.snapshotId(backup)))
                             .map(Snapshot::time)
                             .filter(run::continues)
                             .findFirst());
             if (attempt.isPresent() && !full) {
                 run.update(it -> it.backedUp(last.orElseThrow().instant().toEpochMilli(), before));
-                return describe(repository.manifest(), last.orElseThrow(), attempt.get());
+                return describe(repository.manifest(), last.orElseThrow(), attempt.get(), null);
             }
             String name = "backup-" + Names.randomId().substring(0, 8);
             SnapshotGroup group = snapshots.create(run.schedule(), subject, name, Snapshot.Owner.BACKUP);
             try {
-                Manifest.Backup backup = write(run, group, full ? null : base, repository, log);
+                Manifest.Backup backup = write(run, group, full ? null : last.orElse(null), repository, log);
                 base = group.id();
                 log.accept("backup %d is complete".formatted(backup.id()));
                 run.update(it -> it.backedUp(backup.instant().toEpochMilli(), before));
-                return describe(repository.manifest(), backup, Time.now());
+                return describe(repository.manifest(), backup, Time.now(), group.freezeError());
             } finally {
                 deleteSnapshots(run, base);
             }
@@ -151,7 +157,9 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
     private Pruning prune(ScheduledRun run, Destination destination, Consumer<String> log)
             throws InterruptedException {
         Catalog catalog = host.store().view().catalog();
-        try (Repository repository = destination.open(run.subject(), Repository.Access.PRUNE)) {
+        try (Repository repository = destination.open(run.subject(), Repository.Access.PRUNE);
+ ReadPacer pacer = pacer(run)) {
+ repository.filterReads(pacer::limit);
             try {
                 ScheduleRetention retention = new ScheduleRetention(
                         run.schedule(),
@@ -160,7 +168,7 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                         run.health().damage().backups(), run.keptUntil());
                 Pruner pruner = new Pruner(repository, retention::manages, log);
                 pruner.prune(retention);
-                FormerBackups.prune(run, catalog, destination, repository, log);
+                FormerBackups.prune(run, catalog, destination, repository, pacer, log);
                 return pruner.isPostponed() ? Pruning.postpone(run) : Pruning.COMPLETE;
             } catch (RepositoryBusyException e) {
                 throw e;
@@ -183,11 +191,16 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
         return Pruning.COMPLETE;
     }
 
+    private ReadPacer pacer(ScheduledRun run) {
+        return new ReadPacer(() -> run.latestSchedule().number(Schedule.RATE, 0), budgets.computeIfAbsent(run.schedule().target(), _ -> new ReadPacer.Budget()));
+    }
+
     private Manifest.Backup write(
-            ScheduledRun run, SnapshotGroup group, @Nullable String base, Repository repository, Consumer<String> log)
+            ScheduledRun run, SnapshotGroup group, Manifest.@Nullable Backup base, Repository repository, Consumer<String> log)
             throws IOException, InterruptedException {
         try (SnapshotService.Hold hold = snapshots.hold(group.volumes(), "a backup on " + host.name());
-                Closer devices = new Closer()) {
+                Closer devices = new Closer();
+ ReadPacer pacer = pacer(run)) {
             run.releaseAtEnd(hold::close);
             SnapshotIndex index = new SnapshotIndex(host.store().view().catalog());
             List<SnapshotBackup.Disk> disks = new ArrayList<>();
@@ -195,17 +208,16 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             for (Snapshot snapshot : group.volumes()) {
                 VolumeRecord volume = index.requireVolume(snapshot);
                 volumes.add(volume);
-                Optional<Snapshot> older = Optional.ofNullable(base).flatMap(id -> index.find(volume, id));
+                Optional<Snapshot> older = Optional.ofNullable(base).map(SourceIds::snapshotId).flatMap(id -> index.find(volume, id));
                 disks.add(new SnapshotBackup.Disk(
                         volume.name(),
                         volume.id(),
                         volume.id() + "@" + index.catalog().clusterId(),
-                        devices.add(snapshots.open(snapshot)),
-                        base,
+                        pacer.limit(devices.add(snapshots.open(snapshot))), base == null ? null : base.sourceId(),
                         older.isEmpty() ? null : changes(older.get(), snapshot, log)));
             }
             if (group.guest() != null) {
-                MediaBackup media = new MediaBackup(host, repository, devices, log);
+                MediaBackup media = new MediaBackup(host, repository, devices, pacer, log);
                 for (VolumeRecord medium : group.guest().readOnlyVolumes(index.catalog())) {
                     media.prepare(medium, base == null).ifPresent(disk -> {
                         volumes.add(medium);
@@ -214,8 +226,7 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                 }
             }
             return new SnapshotBackup(
-                            group.id(),
-                            group.time(),
+                            SourceIds.of(group), group.time(),
                             disks,
                             Contents.of(index.catalog(), volumes, group.guest()).toAttachments(),
                             run.schedule().settings().containsKey(COMPRESS))

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.backup;
 
+import java.util.concurrent.ConcurrentHashMap;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.filter.throttle.Rate;
@@ -41,7 +42,7 @@ import java.util.stream.Collectors;
 /// @hidden
 public final class BackupService implements AutoCloseable {
     private static final int PARALLEL_RUNS = 2;
-    private static final long VERIFY_RATE_MIN = 1 << 20;
+    private static final long RATE_MIN = 1 << 20;
     private static final Duration INTERVAL = Duration.ofSeconds(10);
 
     private final SnapshotHost host;
@@ -59,7 +60,7 @@ public final class BackupService implements AutoCloseable {
         this.scheduler = scheduler;
         destinations = new Destinations(host, secrets);
         watch = new LocationWatch(host.name());
-        scheduler.register(Schedule.BACKUP, PARALLEL_RUNS, watch.guard(new BackupJob(host, snapshots, destinations)));
+        scheduler.register(Schedule.BACKUP, PARALLEL_RUNS, watch.guard(new BackupJob(host, snapshots, destinations, new ConcurrentHashMap<>())));
         scheduler.register(Schedule.VERIFICATION, 1, watch.guard(new VerificationJob(host, snapshots, destinations)));
         presence = new PresenceCheck(host, destinations, watch);
     }
@@ -156,15 +157,22 @@ public final class BackupService implements AutoCloseable {
         }
         Long rate = request.verifyRate();
         if (rate != null) {
-            if (rate != 0 && (rate < VERIFY_RATE_MIN || rate > Rate.MAX)) {
-                throw new IllegalArgumentException("--verify-rate must be between 1M and 900T, or 0 for no limit");
-            }
-            settings.put(VerificationJob.RATE, rate.toString());
+            settings.put(VerificationJob.RATE, rate("--verify-rate", rate));
+        }
+        if (request.rate() != 0) {
+            settings.put(Schedule.RATE, rate("--rate", request.rate()));
         }
         if (request.takeOver()) {
             settings.put(ScheduleRetention.TAKE_OVER, Long.toString(Time.now().getEpochSecond()));
         }
         return settings;
+    }
+
+    private static String rate(String option, long bytesPerSecond) {
+        if (bytesPerSecond != 0 && (bytesPerSecond < RATE_MIN || bytesPerSecond > Rate.MAX)) {
+            throw new IllegalArgumentException(option + " must be between 1M and 900T, or 0 for no limit");
+        }
+        return Long.toString(bytesPerSecond);
     }
 
     private static IOException unusable(String host, Destination destination, IOException cause) {

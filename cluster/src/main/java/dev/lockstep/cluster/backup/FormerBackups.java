@@ -28,7 +28,7 @@ record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verif
     ///
     /// @param current the repository that the run has written to
     static void prune(
-            ScheduledRun run, Catalog catalog, Destination destination, Repository current, Consumer<String> log)
+            ScheduledRun run, Catalog catalog, Destination destination, Repository current, ReadPacer pacer, Consumer<String> log)
             throws IOException, InterruptedException {
         Verifier verifier = new Verifier(current, Verifier.Depth.CHECKSUM);
         for (String name : catalog.volumes().keySet()) {
@@ -47,6 +47,7 @@ record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verif
                             && it.disks().stream().allMatch(disk -> disk.lost().isEmpty()))
                     .toList();
             try (Repository former = destination.open(volume, Repository.Access.PRUNE)) {
+ former.filterReads(pacer::limit);
                 new Pruner(
                                 former,
                                 OwnBackups.of(former.manifest().only(it -> it.instant().isAfter(keptUntil)), catalog, volume)

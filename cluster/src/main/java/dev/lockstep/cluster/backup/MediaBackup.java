@@ -26,7 +26,7 @@ import org.jspecify.annotations.Nullable;
 /// Adds ISO images to a guest's backup. They never change, so they need no snapshot, and their increments are empty.
 ///
 /// @param devices receives the volumes that are opened
-record MediaBackup(SnapshotHost host, Repository repository, Closer devices, Consumer<String> log) {
+record MediaBackup(SnapshotHost host, Repository repository, Closer devices, ReadPacer pacer, Consumer<String> log) {
     private static final Duration TIMEOUT = Duration.ofSeconds(30);
 
     /// The source of an empty increment. It is read only if the chain breaks during the backup.
@@ -53,7 +53,7 @@ record MediaBackup(SnapshotHost host, Repository repository, Closer devices, Con
             return increment;
         }
         try {
-            return Optional.of(disk(medium, openVerified(medium), null));
+            return Optional.of(disk(medium, pacer.limit(openVerified(medium)), null));
         } catch (IOException e) {
             Interruption.check();
             log.accept("cannot copy %s: %s".formatted(medium.name(), e.getMessage()));

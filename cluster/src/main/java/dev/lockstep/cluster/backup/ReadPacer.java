@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.backup;
 
+import java.util.function.LongSupplier;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.FilterDevice;
@@ -11,16 +12,20 @@ import java.util.concurrent.atomic.AtomicLong;
 /// Limits the rate at which devices are read, all together, on the clock of the cluster's runtime. Closing it fails
 /// further reads. Thread-safe.
 final class ReadPacer implements AutoCloseable {
-    private final double nanosPerByte;
-
-    /// The reading of [Time#nanos] at which the next read may begin.
-    private final AtomicLong next = new AtomicLong(Time.nanos());
-
+    private final LongSupplier bytesPerSecond;
+    private final Budget budget;
     private volatile boolean closed;
 
-    /// @param bytesPerSecond 0 for no limit
-    ReadPacer(long bytesPerSecond) {
-        nanosPerByte = bytesPerSecond == 0 ? 0 : 1e9 / bytesPerSecond;
+    /// What the pacers with a common limit share.
+    static final class Budget {
+        /// The reading of [Time#nanos] at which the next read may begin.
+        private final AtomicLong next = new AtomicLong(Time.nanos());
+    }
+
+    /// @param bytesPerSecond returns the present limit without blocking; 0 for none
+    ReadPacer(LongSupplier bytesPerSecond, Budget budget) {
+        this.bytesPerSecond = bytesPerSecond;
+        this.budget = budget;
     }
 
     /// Returns a view of a device, which does not close it.
@@ -40,8 +45,10 @@ final class ReadPacer implements AutoCloseable {
     }
 
     private void admit(int bytes) throws BlockException {
-        long now = Time.nanos();
-        long waitNanos = next.getAndUpdate(it -> now + Math.max(0, it - now) + (long) (bytes * nanosPerByte)) - now;
+        long rate = bytesPerSecond.getAsLong();
+ long costNanos = rate == 0 ? 0 : (long) (1e9 * bytes / rate);
+ long now = Time.nanos();
+        long waitNanos = budget.next.getAndUpdate(it -> now + Math.max(0, it - now) + costNanos) - now;
         try {
             if (waitNanos > 0) {
                 Time.sleep(Duration.ofNanos(waitNanos));

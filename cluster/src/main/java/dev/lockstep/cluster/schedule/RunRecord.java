@@ -15,7 +15,7 @@ import org.jspecify.annotations.Nullable;
 /// @param requests how many runs have been requested out of turn and have not ended
 /// @param attemptMs when the first of the runs since the last success began
 /// @param endMs when the last run ended; hosts of format 3 do not update it
-/// @param health null unless these are backups; hosts of format 2 store none
+/// @param health of backups; for snapshots, only its warning is used. Hosts of format 2 store none
 record RunRecord(
         String subjectId,
         long firstMs,
@@ -56,16 +56,16 @@ record RunRecord(
     }
 
     /// Returns when the next run is due. Failed runs are repeated with a growing delay.
-    long dueMs(long intervalMs, long nowMs) {
+    long dueMs(Cadence cadence, long nowMs) {
         // A time in the future comes from a wrong clock, and must not suspend the schedule.
         if (requests > 0 || Math.max(successMs, failures > 0 ? errorMs : 0) > nowMs + SKEW_MS) {
             return nowMs;
         }
         if (failures > 0) {
             long backoff = RETRY_MIN_MS << Math.min(failures - 1, DOUBLINGS_MAX);
-            return errorMs + Math.min(backoff, Math.min(intervalMs, RETRY_MAX_MS));
+            return errorMs + Math.min(backoff, Math.min(cadence.intervalMs(), RETRY_MAX_MS));
         }
-        return successMs == 0 ? nowMs : (successMs / intervalMs + 1) * intervalMs;
+        return successMs == 0 ? nowMs : cadence.nextMs(successMs);
     }
 
     /// Whether two intervals have passed without a success.

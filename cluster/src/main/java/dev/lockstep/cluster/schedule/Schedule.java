@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.schedule;
 
+import java.time.LocalTime;
+import java.util.Optional;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Sorted;
@@ -15,7 +17,7 @@ import java.util.function.Function;
 
 /// Recurring work on a target. A target has at most one schedule of each kind.
 ///
-/// Runs are due at the multiples of the interval since the epoch, so they do not drift. The first is due at once.
+/// Runs are due at the times of a [Cadence], so they do not drift. The first is due at once.
 ///
 /// @param kind selects the [Scheduler.Job], such as `snapshot` or `backup`
 /// @param settings what only that job reads. They are shown to users, and must not contain secrets
@@ -28,6 +30,12 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
 
     /// The kind of the [#verification] of backups. No schedule of this kind is stored.
     public static final String VERIFICATION = "verification";
+
+    /// The key of the setting with the time of day, as `HH:MM` in the time zone of the retention.
+    public static final String AT = "at";
+
+    /// The key of the setting with the bytes per second that one host's backups read, if they are limited.
+    public static final String RATE = "rate";
 
     /// The key of the setting with the location of backups.
     public static final String REPO = "repo";
@@ -89,6 +97,12 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
     /// Whether the schedule may apply to the volume or guest with this ID.
     boolean admits(String subjectId) {
         return settings.getOrDefault(GUEST_UUID, subjectId).equals(subjectId);
+    }
+
+    Cadence cadence() {
+        long intervalMs = intervalSeconds * 1000;
+        Optional<LocalTime> at = Cadence.parse(settings.getOrDefault(AT, "")).filter(_ -> Cadence.fitsDays(intervalMs));
+        return new Cadence(intervalMs, at.orElse(null), ZoneId.of(keep.zone()));
     }
 
     boolean isBoundTo(String uuid) {

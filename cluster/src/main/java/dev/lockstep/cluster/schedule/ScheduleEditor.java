@@ -93,6 +93,9 @@ public final class ScheduleEditor {
             throw new IOException("--quiesce needs --guest or --all, or a mounted volume");
         }
         Feature.SCHEDULES.require(view);
+        if (schedule.settings().containsKey(Schedule.AT) || schedule.settings().containsKey(Schedule.RATE)) {
+            Feature.SCHEDULE_TIMING.require(view);
+        }
         Target.Type type = schedule.target().type();
         if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
             throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));

@@ -209,11 +209,11 @@ public final class ScheduleIndex {
             if (runs.failures() > 0 && backups.successMs() > runs.errorMs()) {
                 return backups.successMs();
             }
-            if (runs.failures() == 0 && awaitsBackup(task, runs.dueMs(task.intervalMs(), nowMs), nowMs)) {
+            if (runs.failures() == 0 && awaitsBackup(task, runs.dueMs(task.schedule().cadence(), nowMs), nowMs)) {
                 return Long.MAX_VALUE;
             }
         }
-        return runs.dueMs(task.intervalMs(), nowMs);
+        return runs.dueMs(task.schedule().cadence(), nowMs);
     }
 
     /// Whether a backup that is due no later than a verification has yet to end. Beside it, the verification would
@@ -222,7 +222,7 @@ public final class ScheduleIndex {
         RunRecord backups = runs(verification, Schedule.BACKUP);
         return backups.failures() == 0
                 && catalog.record(key(Schedule.BACKUP, verification.schedule().target()), Schedule.class)
-                        .filter(it -> backups.dueMs(it.intervalSeconds() * 1000, nowMs) <= dueMs)
+                        .filter(it -> backups.dueMs(it.cadence(), nowMs) <= dueMs)
                         .isPresent();
     }
 

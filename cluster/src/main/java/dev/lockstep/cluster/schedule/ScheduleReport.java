@@ -52,6 +52,10 @@ record ScheduleReport(ScheduleIndex index, long nowMs) {
                     notes.add(Advice.WAIT.note("the verification of the backups of %s is overdue; check the repository's storage, or raise --verify-rate or --verify-every with `lockstep backup schedule set`".formatted(task.subject())));
                 }
             }
+        } else {
+            for (Assignment task : index.tasks(schedule)) {
+                index.runs(task).backups().problems().forEach(it -> notes.add(Note.of("the snapshots of %s: %s".formatted(task.subject(), it), Advice.WAIT, Advice.OTHER)));
+            }
         }
         return new ScheduleStatus(schedule, runs, notes, null);
     }
@@ -96,7 +100,7 @@ record ScheduleReport(ScheduleIndex index, long nowMs) {
                 runs.errorMs() == 0 ? null : format(runs.errorMs()),
                 runs.error(),
                 runs.failures(),
-                format(runs.dueMs(task.intervalMs(), nowMs)),
+                format(runs.dueMs(task.schedule().cadence(), nowMs)),
                 runs.requests() > 0,
                 runs.isOverdue(task.intervalMs(), nowMs),
                 task.is(Schedule.BACKUP) ? verification(task) : null);

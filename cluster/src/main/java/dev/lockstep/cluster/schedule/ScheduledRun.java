@@ -32,6 +32,11 @@ public final class ScheduledRun {
         return task.schedule();
     }
 
+    /// Returns the schedule with the settings that it has been given since the run began, without I/O.
+    public Schedule latestSchedule() {
+        return store.view().catalog().record(ScheduleIndex.key(storedKind(), schedule().target()), Schedule.class).orElse(schedule());
+    }
+
     /// Returns a volume or a guest, never [Target#ALL].
     public Target subject() {
         return task.subject();
@@ -50,7 +55,7 @@ public final class ScheduledRun {
                 && claim.requests() == 0
                 && begun.attemptMs() < claim.startMs()
                 && time.toEpochMilli() >= begun.attemptMs()
-                && time.toEpochMilli() / task.intervalMs() == claim.startMs() / task.intervalMs();
+                && schedule().cadence().nextMs(time.toEpochMilli()) == schedule().cadence().nextMs(claim.startMs());
     }
 
     /// Returns the time up to which the retention must keep all backups or snapshots of the subject.
@@ -82,16 +87,24 @@ public final class ScheduledRun {
             backups(view).filter(_ -> isCurrent(view)).ifPresent(runs -> {
                 BackupHealth next = change.apply(runs.backups());
                 if (!next.equals(runs.backups())) {
-                    edit.put(task.key(Schedule.BACKUP), runs.withHealth(next));
+                    edit.put(healthKey(), runs.withHealth(next));
                 }
             });
             return edit;
         });
     }
 
+    private String healthKey() {
+        return task.key(storedKind());
+    }
+
+    private String storedKind() {
+        return task.is(Schedule.VERIFICATION) ? Schedule.BACKUP : schedule().kind();
+    }
+
     private Optional<RunRecord> backups(ClusterView view) {
         return view.catalog()
-                .record(task.key(Schedule.BACKUP), RunRecord.class)
+                .record(healthKey(), RunRecord.class)
                 .filter(it -> it.subjectId().equals(task.subjectId()));
     }
 

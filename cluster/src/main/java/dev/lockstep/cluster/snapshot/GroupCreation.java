@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.snapshot;
 
+import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -70,7 +71,29 @@ record GroupCreation(
         }
     }
 
+    /// The file systems could not be frozen, or did not stay frozen.
+    private static final class FreezeException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        FreezeException(IOException cause) {
+            super(cause.getMessage(), cause);
+        }
+    }
+
+    /// Takes the group. If the freeze fails, a schedule gets a crash-consistent one, and the operator an error.
     SnapshotGroup run() throws IOException, InterruptedException {
+        try {
+            return take();
+        } catch (FreezeException e) {
+            if (owner == Snapshot.Owner.USER || Feature.UNFROZEN_RUNS.obstacle(host.store().view()).isPresent()) {
+                throw e;
+            }
+            SnapshotGroup unfrozen = new GroupCreation(host, cleaner, volumeNames, name, owner, guest, () -> null).take();
+            return new SnapshotGroup(unfrozen.volumes(), guest, Loop.describe(e));
+        }
+    }
+
+    private SnapshotGroup take() throws IOException, InterruptedException {
         Names.checkLabel("snapshot name", name);
         if (volumeNames.isEmpty() || volumeNames.size() > VOLUMES_MAX) {
             throw new IOException(
@@ -158,6 +181,8 @@ record GroupCreation(
                 if (frozen != null) {
                     frozen.thaw();
                 }
+            } catch (IOException e) {
+                throw e instanceof AttemptException ? e : new FreezeException(e);
             }
             sizes = step(primaries, Step.COMMIT, 0);
         } catch (IOException | InterruptedException | RuntimeException e) {
@@ -185,7 +210,7 @@ record GroupCreation(
                 .update(view -> complete(view, volumes, snapshots))
                 .catalog()
                 .version());
-        return new SnapshotGroup(snapshots, guest);
+        return new SnapshotGroup(snapshots, guest, null);
     }
 
     private static Map<String, Long> step(Primaries primaries, Step step, long version)

@@ -9,10 +9,11 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param volumes ordered by the volume's name; not empty
 /// @param guest the definition that the guest had; null unless it is the snapshot of a guest
+/// @param freezeError why a schedule has just taken them without the requested freeze; otherwise null
 ///
 /// @hidden
 public record SnapshotGroup(
-        List<Snapshot> volumes, @Nullable Definition guest) {
+        List<Snapshot> volumes, @Nullable Definition guest, @Nullable String freezeError) {
     public SnapshotGroup {
         volumes = List.copyOf(volumes);
     }

@@ -158,7 +158,7 @@ public record SnapshotIndex(Catalog catalog) {
     public SnapshotGroup group(List<Snapshot> parts) throws IOException {
         Snapshot.GuestPart guest = parts.getFirst().guest();
         if (guest == null) {
-            return new SnapshotGroup(parts, null);
+            return new SnapshotGroup(parts, null, null);
         }
         List<String> missing = new ArrayList<>(guest.volumes());
         parts.forEach(it -> missing.remove(it.volume()));
@@ -169,7 +169,7 @@ public record SnapshotIndex(Catalog catalog) {
         String definition = catalog.get(DEFINITIONS + guest.definition())
                 .orElseThrow(() -> new IOException(
                         "the catalog has lost the guest's definition; use the snapshots of its volumes one by one"));
-        return new SnapshotGroup(parts, RecordJson.parse(definition, Definition.class));
+        return new SnapshotGroup(parts, RecordJson.parse(definition, Definition.class), null);
     }
 
     /// Returns the definition that the guest of a snapshot had; empty for the snapshot of a volume.

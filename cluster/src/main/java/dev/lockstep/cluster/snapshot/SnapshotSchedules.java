@@ -37,8 +37,10 @@ record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implement
             if (last != null && last.name().equals(NAME.format(Time.now()))) {
                 Time.sleep(Duration.ofSeconds(1));
             }
-            SnapshotGroup _ =
+            SnapshotGroup group =
                     snapshots.create(run.schedule(), run.subject(), NAME.format(Time.now()), Snapshot.Owner.SCHEDULE);
+            String warning = group.freezeError() == null ? null : "%s is only crash-consistent: %s".formatted(group.name(), group.freezeError());
+            run.update(it -> it.withWarning(warning, 0));
             return Time.now();
         } finally {
             // A volume that has reached its limit of snapshots needs this most.

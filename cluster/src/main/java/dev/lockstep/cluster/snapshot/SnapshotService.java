@@ -182,7 +182,7 @@ public final class SnapshotService implements AutoCloseable {
 
     /// Takes snapshots of all volumes of a guest at one instant, with its definition.
     ///
-    /// @param quiesce whether to freeze the file systems if the guest is running. It fails if that is impossible
+    /// @param quiesce whether to freeze the file systems if the guest is running
     public SnapshotGroup createOfGuest(String guest, String name, Snapshot.Owner owner, boolean quiesce)
             throws IOException, InterruptedException {
         ClusterView view = host.store().refresh();
@@ -217,10 +217,6 @@ public final class SnapshotService implements AutoCloseable {
         GuestStatus status = guests.status(view, request.guest());
 
         boolean runsHere = status.isRunning() && status.host().equals(host.name());
-        if (request.quiesce() && !runsHere && !status.isStopped()) {
-            throw new IOException("the guest is %s on %s, and cannot be frozen; try again, or omit --quiesce"
-                    .formatted(status.state(), status.host()));
-        }
         if (runsHere) {
             guests.sync(request.guest());
         }
@@ -233,7 +229,13 @@ public final class SnapshotService implements AutoCloseable {
                         request.name(),
                         request.owner(),
                         definition,
-                        () -> request.quiesce() && runsHere ? guests.freeze(definition) : null)
+                        () -> {
+        if (request.quiesce() && !runsHere && !status.isStopped()) {
+            throw new IOException("the guest is %s on %s, and cannot be frozen; try again, or omit --quiesce"
+                    .formatted(status.state(), status.host()));
+        }
+return request.quiesce() && runsHere ? guests.freeze(definition) : null;
+})
                 .run();
     }
 

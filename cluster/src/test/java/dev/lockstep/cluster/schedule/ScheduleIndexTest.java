@@ -78,8 +78,8 @@ class ScheduleIndexTest {
 
     @Test
     void runs_do_not_drift_and_a_clock_that_was_ahead_does_not_suspend_them() {
-        assertEquals(6 * HOUR_MS, claimed(1).succeeded(5 * HOUR_MS + 7, 5 * HOUR_MS + 7).dueMs(HOUR_MS, 5 * HOUR_MS + 9));
-        assertEquals(HOUR_MS, claimed(1).succeeded(900 * HOUR_MS, 900 * HOUR_MS).dueMs(HOUR_MS, HOUR_MS));
+        assertEquals(6 * HOUR_MS, claimed(1).succeeded(5 * HOUR_MS + 7, 5 * HOUR_MS + 7).dueMs(schedule(Target.ALL).cadence(), 5 * HOUR_MS + 9));
+        assertEquals(HOUR_MS, claimed(1).succeeded(900 * HOUR_MS, 900 * HOUR_MS).dueMs(schedule(Target.ALL).cadence(), HOUR_MS));
     }
 
     @Test

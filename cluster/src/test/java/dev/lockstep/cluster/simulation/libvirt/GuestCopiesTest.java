@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
+import dev.lockstep.cluster.backup.SourceIds;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.VM;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.assertRejected;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.await;
@@ -311,6 +312,30 @@ class GuestCopiesTest {
             assertEquals(first, backups(site).subList(0, backups(site).size() - 1));
             site.call(GuestCalls.REMOVE, new GuestCalls.Remove(VM, false, GuestSite.WAIT_SECONDS));
             site.call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, VM));
+        });
+    }
+
+    @Test
+    void a_schedule_that_cannot_freeze_takes_a_labelled_copy_and_warns() throws IOException {
+        GuestSite.run(site -> {
+            ScheduleRequest request = new ScheduleRequest(null, VM, 20, 99, 0, 0, 0, 0, "UTC");
+            String destination = RecordJson.text(new Destination(site.site.shared().toString(), null, null));
+            // The agent rejects a second freeze.
+            site.guest(VM).instance().freeze(Duration.ofSeconds(10));
+            assertRejected("has been disabled", () -> site.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@manual"), true, true, false)));
+            site.call(BackupCalls.SCHEDULE, new BackupCalls.SetSchedule(request, destination, false, true, 0L, null, false));
+            site.call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request, true));
+            await(() -> site.ask(ClusterClient::status).attention().stream().filter(it -> it.contains("is only crash-consistent")).count() == 2);
+            assertTrue(SourceIds.hasFailedFreeze(backups(site).getFirst()));
+            assertTrue(snapshots(site).stream().noneMatch(Snapshot::quiesced));
+
+            site.guest(VM).instance().thaw();
+            await(() -> !site.ask(ClusterClient::status).needsAttention());
+            try (Repository repository = open(site)) {
+                Manifest.Backup last = repository.manifest().backups().getLast();
+                assertFalse(SourceIds.hasFailedFreeze(last));
+                assertEquals(last.id(), repository.manifest().chain(last.disks().getFirst().file()).size());
+            }
         });
     }
 

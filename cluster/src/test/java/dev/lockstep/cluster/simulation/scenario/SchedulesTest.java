@@ -1,5 +1,9 @@
 package dev.lockstep.cluster.simulation.scenario;
 
+import java.time.temporal.ChronoUnit;
+import java.time.Instant;
+import java.time.LocalTime;
+import java.time.ZoneId;
 import dev.lockstep.block.BlockDevice;
 import java.util.List;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
@@ -172,6 +176,26 @@ class SchedulesTest {
             var _ = backups.client().call(SnapshotCalls.LIMIT, new SnapshotCalls.Limit(VOLUME, 1L, others + restoreBytes));
             var _ = setSnapshots(backups, request(VOLUME, YEAR_SECONDS, 1));
             var _ = await(() -> scheduled(backups), it -> it.size() == 1);
+        });
+    }
+
+    @Test
+    void a_backup_begins_at_its_time_of_day_and_keeps_to_its_rate() throws IOException {
+        BackupsTest.run(backups -> {
+            var _ = backups.client().resize(VOLUME, 8 << 20);
+            try (BlockDevice disk = backups.cluster().open("alpha")) {
+                for (int block = 1; block < 2048; block += 16) {
+                    VolumeSite.write(disk, block);
+                }
+            }
+            Instant due = Time.now().plusSeconds(90).truncatedTo(ChronoUnit.MINUTES);
+            String at = LocalTime.ofInstant(due, ZoneId.of("Asia/Kathmandu")).toString();
+            ScheduleRequest daily = new ScheduleRequest(VOLUME, null, 86_400, 9, 0, 0, 0, 0, "Asia/Kathmandu", at);
+            long start = Time.nanos();
+            var _ = backups.client().call(BackupCalls.SCHEDULE, new BackupCalls.SetSchedule(daily, destination(backups), false, false, 0L, null, false, 1 << 20));
+            assertEquals(due.toString(), await(backups::runs, it -> it.lastSuccess() != null).next());
+            assertTrue(Time.since(start).toSeconds() >= 6, "8 MiB, on the simulation's clock");
+            var _ = await(backups::runs, it -> due.toString().equals(it.lastSuccess()));
         });
     }
 }
