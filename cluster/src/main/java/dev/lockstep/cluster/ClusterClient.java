@@ -1,5 +1,6 @@
 package dev.lockstep.cluster;
 
+import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
@@ -117,6 +118,17 @@ public final class ClusterClient implements AutoCloseable {
         return call(
                 VolumeCalls.CREATE,
                 new VolumeCalls.Create(name, sizeBytes, replicas == 0 ? null : (long) replicas, importing, sha256));
+    }
+
+    /// Keeps the schedules for all away from new volumes until they have joined a guest.
+    ///
+    /// @param lasting whether that outlasts an interruption of the caller
+    public void deferSchedules(List<String> volumes, boolean lasting) throws InterruptedException {
+        try {
+            Nothing _ = call(ScheduleCalls.DEFER, new ScheduleCalls.Defer(volumes, lasting));
+        } catch (IOException _) {
+            // A service of an earlier release lacks the command, which costs only needless snapshots and backups.
+        }
     }
 
     /// Grows a volume, and returns when it has the new size.

@@ -139,6 +139,7 @@ public final class ClusterRestore {
                 for (Part part : overwritten) {
                     overwrite(part);
                 }
+ client.deferSchedules(fresh.stream().map(Part::volume).toList(), false);
             });
             Path socket = socket(names.values().iterator().next());
             String xml = GuestDefinitions.copy(

@@ -1,5 +1,8 @@
 package dev.lockstep.cluster.importer;
 
+import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import java.util.stream.Stream;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.graph.Gate;
@@ -192,7 +195,7 @@ public final class GuestImport {
         }
         if (next.tpmVersion().isPresent() && next.tpmVolume().isEmpty()) {
             // The service fills it.
-            next.setTpmVolume(note(client.create(freeName("tpm"), FirmwareVolumes.TPM_VOLUME_BYTES, replicas)));
+            next.setTpmVolume(note(createVolume(freeName("tpm"), FirmwareVolumes.TPM_VOLUME_BYTES, _ -> {})));
         }
         if (vhostUser) {
             next.useVhostUser();
@@ -264,14 +267,22 @@ public final class GuestImport {
         String name = freeName(target);
         progress.accept("copying %s to the volume %s".formatted(target, name));
         Consumer<String> lines = line -> progress.accept(target + ": " + line);
-        return note(client.create(name, bytes, replicas, export -> ImageCopy.run(source, target, export, lines)));
+        return note(createVolume(name, bytes, export -> ImageCopy.run(source, target, export, lines)));
+    }
+
+    /// Creates a volume that schedules skip until it belongs to the guest.
+    private VolumeStatus createVolume(String name, long bytes, ClusterClient.Importer content) throws IOException, InterruptedException {
+        return client.create(name, bytes, replicas, export -> {
+            client.deferSchedules(List.of(name), true);
+            content.write(export);
+        });
     }
 
     /// Copies a disk of the instance with a block job, and switches the instance and the definition to the volume.
     private void copyAttached(DomainDisk disk) throws IOException, InterruptedException {
         String target = disk.target();
         long bytes = Virsh.number(virsh.run("domblkinfo", target), "Capacity");
-        VolumeStatus created = client.create(freeName(target), bytes, replicas);
+        VolumeStatus created = createVolume(freeName(target), bytes, _ -> {});
         String volume = note(created);
         progress.accept("copying %s to the volume %s".formatted(target, volume));
         if (!disk.discards()) {
@@ -344,7 +355,8 @@ public final class GuestImport {
         while (client.volume(volume).clients() > 0 && !deadline.hasPassed()) {
             Time.sleep(POLL_INTERVAL);
         }
-        client.delete(volume);
+        // The schedules of an earlier release take snapshots of a half-filled volume.
+        client.delete(volume, Stream.of(client.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(volume, false))).noneMatch(it -> it.owner() == Snapshot.Owner.USER));
         progress.accept("deleted the unused volume " + volume);
     }
 }

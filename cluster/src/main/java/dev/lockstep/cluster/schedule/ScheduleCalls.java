@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.schedule;
 
+import java.util.List;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.control.command.Argument;
@@ -57,6 +58,10 @@ public final class ScheduleCalls {
                     Selection.class,
                     Nothing.class)
             .needs(Feature.SCHEDULES);
+
+    public record Defer(@Argument("The new volumes.") List<String> volumes, @Argument("Whether that has no time limit.") boolean lasting) {}
+
+    public static final Call<Defer, Nothing> DEFER = Call.command("x-host-schedule-defer", "Keeps the schedules for all away from volumes until they have joined a guest.", Defer.class, Nothing.class);
 
     private ScheduleCalls() {}
 }

@@ -66,15 +66,24 @@ public final class ScheduleIndex {
         }
     }
 
+    /// Reports the operations that are still writing the content of a volume.
+    @FunctionalInterface
+    public interface Construction {
+        /// Returns a word such as `restored`, without I/O; empty if the volume is complete.
+        Optional<String> of(ClusterView view, VolumeRecord volume);
+    }
+
     private final ClusterView view;
+    private final Construction construction;
     private final Catalog catalog;
     private final Map<String, Definition> guests = new LinkedHashMap<>();
 
-    ScheduleIndex(ClusterView view, Collection<Definition> guests) {
-        this(view, view.catalog(), guests);
+    ScheduleIndex(ClusterView view, Collection<Definition> guests, Construction construction) {
+        this(view, view.catalog(), guests, construction);
     }
 
-    private ScheduleIndex(ClusterView view, Catalog catalog, Collection<Definition> guests) {
+    private ScheduleIndex(ClusterView view, Catalog catalog, Collection<Definition> guests, Construction construction) {
+ this.construction = construction;
         this.view = view;
         this.catalog = catalog;
         guests.forEach(it -> this.guests.put(it.name(), it));
@@ -82,7 +91,7 @@ public final class ScheduleIndex {
 
     /// Returns the index after a change of schedules.
     ScheduleIndex with(CatalogEdit edit) {
-        return new ScheduleIndex(view, catalog.with(edit), guests.values());
+        return new ScheduleIndex(view, catalog.with(edit), guests.values(), construction);
     }
 
     static String key(String kind, Target target) {
@@ -189,6 +198,23 @@ public final class ScheduleIndex {
                                 .findFirst()
                                 .map(it -> catalog.volumes().get(it))
                                 .orElse(null)));
+    }
+
+    /// Returns why a task's subject is skipped as unfinished; empty if it is not, or the operator has requested a run.
+    Optional<String> obstacle(Assignment task, long nowMs) {
+        if (runs(task).requests() > 0 || (task.is(Schedule.VERIFICATION) && runs(task, Schedule.BACKUP).successMs() > 0)) {
+            return Optional.empty();
+        }
+        Stream<VolumeRecord> volumes = task.subject().type() == Target.Type.GUEST
+                ? Stream.ofNullable(guests.get(task.subject().name())).flatMap(it -> it.volumes().stream()).flatMap(it -> Stream.ofNullable(catalog.volumes().get(it)))
+                : Stream.ofNullable(task.volume());
+        return volumes.flatMap(it -> obstacle(task.schedule(), it, nowMs).stream()).findFirst();
+    }
+
+    private Optional<String> obstacle(Schedule schedule, VolumeRecord volume, long nowMs) {
+        return schedule.target().equals(Target.ALL) && Deferral.applies(catalog, volume, nowMs)
+                ? Optional.of("%s has not joined its guest yet; if `lockstep guest import` was interrupted, repeat it".formatted(volume.name()))
+                : construction.of(view, volume).map(it -> "%1$s is still being %2$s; see `lockstep volume status %1$s`".formatted(volume.name(), it));
     }
 
     /// Returns when a task's next run is due; [Long#MAX_VALUE] for never.

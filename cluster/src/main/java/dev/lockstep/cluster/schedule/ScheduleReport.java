@@ -29,40 +29,35 @@ record ScheduleReport(ScheduleIndex index, long nowMs) {
                                             ? "that was set for an earlier guest of this name; set it again"
                                             : "does not exist; add it again")));
         }
-        runs.stream()
-                .filter(it -> it.overdue() || it.failures() > 0)
-                .forEach(it -> notes.add(Note.of(
-                        "the scheduled %s of %s %s (last success: %s)%s"
-                                .formatted(
-                                        schedule.kind(),
-                                        it.subject(),
-                                        it.overdue() ? "is overdue" : "has failed, and is repeated",
-                                        Objects.requireNonNullElse(it.lastSuccess(), "never"),
-                                        it.failures() > 0 ? ": " + it.lastError() : ""),
-                        // Only backups have a command that runs them out of turn.
-                        schedule.kind().equals(Schedule.BACKUP)
-                                ? List.of(Advice.WAIT, advice(Action.RUN_SCHEDULE, schedule, it.subject()))
-                                : List.of(Advice.WAIT))));
-        if (schedule.kind().equals(Schedule.BACKUP)) {
-            for (Assignment task : index.tasks(schedule)) {
-                Stream.concat(index.runs(task).backups().problems(), verificationError(task).stream())
-                        .forEach(it -> notes.add(advice(Action.RUN_SCHEDULE, schedule, task.subject())
-                                .note("the backups of %s: %s".formatted(task.subject(), it))));
-                if (index.isUnverified(task, nowMs)) {
-                    notes.add(Advice.WAIT.note("the verification of the backups of %s is overdue; check the repository's storage, or raise --verify-rate or --verify-every with `lockstep backup schedule set`".formatted(task.subject())));
-                }
-            }
-        } else {
-            for (Assignment task : index.tasks(schedule)) {
-                index.runs(task).backups().problems().forEach(it -> notes.add(Note.of("the snapshots of %s: %s".formatted(task.subject(), it), Advice.WAIT, Advice.OTHER)));
-            }
-        }
+        index.tasks(schedule).forEach(it -> notes.addAll(notes(it)));
         return new ScheduleStatus(schedule, runs, notes, null);
+    }
+
+    private List<Note> notes(Assignment task) {
+        String kind = task.schedule().kind();
+        ScheduleStatus.Runs runs = status(task);
+        Optional<String> obstacle = index.obstacle(task, nowMs);
+        // Only backups have a command that runs them out of turn.
+        Advice remedy = task.is(Schedule.BACKUP) ? advice(Action.RUN_SCHEDULE, task.schedule(), task.subject()) : Advice.WAIT;
+        List<Note> notes = new ArrayList<>();
+        if (runs.overdue() || runs.failures() > 0) {
+            Optional<String> cause = obstacle.or(() -> Optional.ofNullable(runs.lastError()).filter(_ -> runs.failures() > 0));
+            notes.add(Note.of("the scheduled %s of %s %s (last success: %s)%s".formatted(kind, task.subject(), runs.overdue() ? "is overdue" : "has failed, and is repeated", Objects.requireNonNullElse(runs.lastSuccess(), "never"), cause.map(it -> ": " + it).orElse("")),
+                    task.is(Schedule.BACKUP) && obstacle.isEmpty() ? List.of(Advice.WAIT, remedy) : List.of(Advice.WAIT)));
+        } else if (obstacle.isPresent()) {
+            notes.add(Advice.WAIT.note("the %s schedule skips %s: %s".formatted(kind, task.subject(), obstacle.get())).asNotice());
+        }
+        Stream.concat(index.runs(task).backups().problems(), verificationError(task).stream())
+                .forEach(it -> notes.add(remedy.note("the %ss of %s: %s".formatted(kind, task.subject(), it))));
+        if (task.is(Schedule.BACKUP) && index.isUnverified(task, nowMs)) {
+            notes.add(Advice.WAIT.note("the verification of the backups of %s is overdue; check the repository's storage, or raise --verify-rate or --verify-every with `lockstep backup schedule set`".formatted(task.subject())));
+        }
+        return notes;
     }
 
     private Optional<String> verificationError(Assignment task) {
         return Optional.of(index.runs(task.verification()))
-                .filter(it -> it.failures() > 0)
+                .filter(it -> task.is(Schedule.BACKUP) && it.failures() > 0)
                 .map(it -> "the verification has failed " + it.error());
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.schedule;
 
+import java.util.stream.Stream;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -121,6 +122,7 @@ public final class Scheduler implements AutoCloseable {
     private final CatalogStore store;
     private final Consumer<ClusterEvent> events;
     private final Function<ClusterView, List<Definition>> guests;
+    private final ScheduleIndex.Construction construction;
     private final Loop loop = new Loop("schedules", this::step);
     private final Map<String, Kind> kinds = new ConcurrentHashMap<>();
 
@@ -132,7 +134,8 @@ public final class Scheduler implements AutoCloseable {
             String host,
             CatalogStore store,
             Function<ClusterView, List<Definition>> guests,
-            Consumer<ClusterEvent> events) {
+            ScheduleIndex.Construction construction, Consumer<ClusterEvent> events) { 
+ this.construction = construction;
         this.host = host;
         this.events = events;
         this.store = store;
@@ -179,6 +182,9 @@ public final class Scheduler implements AutoCloseable {
         return List.of(
                 ScheduleCalls.LIST.serve(it -> list(it.kind())),
                 ScheduleCalls.RUN.serve(it -> request(it.kind(), Target.of(it.volume(), it.guest()), it.full())),
+                ScheduleCalls.DEFER.perform(it -> {
+                    ClusterView _ = store.update(view -> Deferral.begin(view.catalog(), it.volumes(), it.lasting()));
+                }),
                 ScheduleCalls.REMOVE.perform(it -> editor().remove(it.kind(), Target.of(it.volume(), it.guest()))));
     }
 
@@ -190,7 +196,7 @@ public final class Scheduler implements AutoCloseable {
 
     /// Makes the next runs of a kind due now, and returns their volumes and guests.
     ///
-    /// @param target with [Target#ALL], those of all schedules
+    /// @param target with [Target#ALL], those of all schedules, except what is still being built
     private Target[] request(String kind, Target target, boolean full) throws IOException, InterruptedException {
         try {
             boolean verifies = kind.equals(Schedule.VERIFICATION);
@@ -200,13 +206,19 @@ public final class Scheduler implements AutoCloseable {
             if (full || verifies) {
                 Feature.BACKUP_CHECKS.require(store.refresh());
             }
-            List<Assignment> tasks = index(store.refresh()).tasks().stream()
+            ScheduleIndex index = index(store.refresh());
+ List<Assignment> covered = index.tasks().stream()
                     .filter(it -> it.schedule().kind().equals(kind)
                             && (target.equals(Target.ALL) || it.subject().equals(target)))
                     .toList();
-            if (tasks.isEmpty()) {
+            if (covered.isEmpty()) {
                 throw new IOException("no schedule covers it; see `lockstep %s schedule list`"
                         .formatted(verifies ? Schedule.BACKUP : kind));
+            }
+            long nowMs = Time.now().toEpochMilli();
+            List<Assignment> tasks = covered.stream().filter(it -> !target.equals(Target.ALL) || index.obstacle(it, nowMs).isEmpty()).toList();
+            if (tasks.isEmpty()) {
+                throw new IOException(index.obstacle(covered.getFirst(), nowMs).orElseThrow());
             }
             for (Assignment task : tasks) {
                 ClusterView _ = store.update(view -> {
@@ -224,7 +236,7 @@ public final class Scheduler implements AutoCloseable {
     }
 
     private ScheduleIndex index(ClusterView view) {
-        return new ScheduleIndex(view, guests.apply(view));
+        return new ScheduleIndex(view, guests.apply(view), construction);
     }
 
     private Duration step() throws IOException, InterruptedException {
@@ -269,7 +281,7 @@ public final class Scheduler implements AutoCloseable {
         return index.claimant(task)
                 .map(host::equals)
                 .orElseGet(() ->
-                        index.dueMs(task, now) <= now && index.runner(task).equals(Optional.of(host)));
+                        index.dueMs(task, now) <= now && index.runner(task).equals(Optional.of(host)) && index.obstacle(task, now).isEmpty());
     }
 
     private void begin(String key) throws IOException, InterruptedException {
@@ -313,8 +325,8 @@ public final class Scheduler implements AutoCloseable {
         List<Assignment> tasks = index.tasks();
         Set<String> needed = tasks.stream().map(Assignment::key).collect(Collectors.toSet());
         CatalogEdit edit = new CatalogEdit();
-        view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
-                .filter(key -> !needed.contains(key))
+        Stream.concat(view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
+                .filter(key -> !needed.contains(key)), Deferral.obsoleteKeys(view.catalog(), Time.now().toEpochMilli()))
                 .limit(CatalogEdit.KEYS_MAX / 2)
                 .forEach(edit::delete);
         tasks.stream()

@@ -82,6 +82,18 @@ public final class SnapshotService implements AutoCloseable {
                 : new SnapshotIndex(view.catalog()).refusal(volume.name());
     }
 
+    /// Returns `reverted`, `restored` or `cloned` while that is being done to a volume, so that schedules skip it.
+    public static Optional<String> construction(ClusterView view, VolumeRecord volume) {
+        if (Reverts.isPending(view, volume)) {
+            return Optional.of("reverted");
+        }
+        if (new SnapshotIndex(view.catalog()).refusal(volume.name()).isPresent()) {
+            return Optional.of("restored");
+        }
+        // One complete replica is enough, so that a lost host does not suspend the backups.
+        return Clone.of(view.catalog(), volume).filter(it -> it.filling().containsAll(volume.hosts())).map(_ -> "cloned");
+    }
+
     private Optional<String> reservation(Catalog catalog, String name) {
         VolumeRecord volume = catalog.volumes().get(name);
         return volume != null && volume.isReadOnly()

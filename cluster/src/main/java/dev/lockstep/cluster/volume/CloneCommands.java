@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.cluster.schedule.Deferral;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeCalls.CloneGuest;
 import dev.lockstep.cluster.VolumeCalls.CloneVolume;
@@ -96,7 +97,8 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                     throw new IOException("its volume %s: %s".formatted(Names.quote(name), e.getMessage()), e);
                 }
             }
-            for (Map.Entry<String, String> volume : ids.entrySet()) {
+            ClusterView _ = host.store().update(latest -> Deferral.begin(latest.catalog(), ids.keySet(), false));
+ for (Map.Entry<String, String> volume : ids.entrySet()) {
                 creation.end(volume.getKey(), volume.getValue());
             }
             guests.add(xml, false, original.restartAfterSeconds());

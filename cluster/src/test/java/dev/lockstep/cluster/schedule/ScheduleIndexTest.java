@@ -45,7 +45,7 @@ class ScheduleIndexTest {
         List.of(online).forEach(host -> leases.put(host, new Presence(1, null, Set.of(), 0)));
         return new ScheduleIndex(
                 new ClusterView(Catalog.EMPTY.with(edit), leases, Map.of(), Map.of(), null),
-                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)));
+                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)), (_, _) -> Optional.empty());
     }
 
     private static RunRecord claimed(long startMs) {

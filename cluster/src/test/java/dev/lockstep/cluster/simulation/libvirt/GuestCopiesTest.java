@@ -339,6 +339,22 @@ class GuestCopiesTest {
         });
     }
 
+    @Test
+    void the_volumes_of_a_cloned_or_restored_guest_are_scheduled_only_with_that_guest() throws IOException {
+        GuestSite.run(site -> {
+            snapshotAndChange(site);
+            schedule(site, 86_400);
+            site.call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"), false));
+            site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("clone", REVERT.name()));
+            try (Repository repository = open(site); ClusterClient client = site.charlie.client()) {
+                new ClusterRestore(client, site.charlie.network(), repository, backups(site).getLast(), false, _ -> {}).guest("copy");
+            }
+            await(() -> site.ask(ClusterClient::status).schedules().stream().flatMap(it -> it.runs().stream()).allMatch(it -> it.lastSuccess() != null));
+            assertEquals(List.of(), snapshots(site).stream().filter(it -> it.guest() == null).toList());
+            await(() -> site.charlie.catalog().entries("schedule-deferrals/").isEmpty());
+        });
+    }
+
     static void backUp(GuestSite site) throws IOException, InterruptedException {
         site.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, null, null, false));
         await(() -> site.ask(ClusterClient::status).schedules().stream()

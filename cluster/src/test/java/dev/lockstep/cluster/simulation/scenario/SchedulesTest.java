@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.simulation.scenario;
 
+import dev.lockstep.cluster.ClusterClient;
 import java.time.temporal.ChronoUnit;
 import java.time.Instant;
 import java.time.LocalTime;
@@ -196,6 +197,35 @@ class SchedulesTest {
             assertEquals(due.toString(), await(backups::runs, it -> it.lastSuccess() != null).next());
             assertTrue(Time.since(start).toSeconds() >= 6, "8 MiB, on the simulation's clock");
             var _ = await(backups::runs, it -> due.toString().equals(it.lastSuccess()));
+        });
+    }
+
+    @Test
+    void the_volume_of_an_interrupted_import_is_skipped_and_reported() throws IOException {
+        BackupsTest.run(backups -> {
+            ClusterClient client = backups.client();
+            var _ = setSnapshots(backups, request(null, 20, 1));
+            var _ = backups.set(1, 0, false);
+            var _ = set(backups, request(null, YEAR_SECONDS, 1), 0);
+            var _ = client.create("half", VolumeSite.VOLUME_BYTES, 2, _ -> client.deferSchedules(List.of("half"), true));
+            assertEquals(List.of(Target.volume(VOLUME)), List.of(client.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, null, null, false))));
+            backups.awaitHealthy();
+            assertTrue(client.status().problems().toString().contains("skips the volume 'half'"));
+            backups.cluster().awaitAttention("bravo", "is overdue (last success: never): half has not joined");
+            assertFalse(Repository.exists(Destination.of(backups.root(), Target.volume("half"))));
+            client.delete("half");
+            backups.awaitHealthy();
+        });
+    }
+
+    @Test
+    void a_schedule_waits_for_a_restore_without_failing() throws IOException {
+        BackupsTest.run(backups -> {
+            var _ = backups.client().call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@old"), false, false, true));
+            var _ = setSnapshots(backups, request(VOLUME, 5, 1));
+            Time.sleep(Duration.ofSeconds(10));
+            var _ = backups.client().call(SnapshotCalls.DELETE, new SnapshotCalls.Delete("vm1@old", false));
+            assertNull(await(backups::runs, it -> it.lastSuccess() != null).lastError());
         });
     }
 }
