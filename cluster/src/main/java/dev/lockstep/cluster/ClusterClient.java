@@ -1,10 +1,10 @@
 package dev.lockstep.cluster;
 
-import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.control.command.Command.Nothing;

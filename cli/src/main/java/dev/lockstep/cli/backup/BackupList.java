@@ -1,12 +1,12 @@
 package dev.lockstep.cli.backup;
 
-import dev.lockstep.cluster.backup.SourceIds;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.backup.SourceIds;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.time.Instant;
@@ -71,7 +71,7 @@ final class BackupList {
                         Sizes.human(image.bytes()),
                         disk.name()
                                 + (backup.pinned() ? " (pinned)" : "")
- + SourceIds.label(backup)
+                                + SourceIds.label(backup)
                                 + (disk.lost().isEmpty()
                                         ? ""
                                         : " (incomplete, %s lost)".formatted(Sizes.human(disk.lostBytes())))
@@ -88,7 +88,7 @@ final class BackupList {
                     .put("id", backup.id())
                     .put("time", backup.time())
                     .put("pinned", backup.pinned())
-.put("freezeFailed", SourceIds.hasFailedFreeze(backup))
+                    .put("freezeFailed", SourceIds.hasFailedFreeze(backup))
                     .put("repo", repository.toString())
                     .putArray("disks");
             for (Manifest.Disk disk : backup.disks()) {

@@ -92,7 +92,11 @@ public final class BackupScheduleCommand implements Callable<Integer> {
                         "Freeze the file systems of mounted volumes, and those of guests through their guest agent. If that fails, the backup is crash-consistent, and the status warns.")
         private boolean quiesce;
 
-        @Option(names = "--rate", paramLabel = "BYTES", description = "How much each host copies per second for this schedule, including pruning. Default: no limit.")
+        @Option(
+                names = "--rate",
+                paramLabel = "BYTES",
+                description =
+                        "How much each host copies per second for this schedule, including pruning. Default: no limit.")
         private Converters.Bytes rate = new Converters.Bytes(0);
 
         @Option(
@@ -128,9 +132,10 @@ public final class BackupScheduleCommand implements Callable<Integer> {
                             quiesce,
                             verifyEvery == null ? null : verifyEvery.toSeconds(),
                             verifyRate == null ? null : verifyRate.count(),
-                            takeOver, rate.count()));
+                            takeOver,
+                            rate.count()));
             print(RecordJson.tree(status), ScheduleText.of(status));
- ScheduleCommands.printWarning(status);
+            ScheduleCommands.printWarning(status);
         }
 
         private Destination destination() throws IOException {

@@ -1,15 +1,15 @@
 package dev.lockstep.cli.cluster;
 
-import java.util.stream.Stream;
-import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.control.command.ArgumentRecord;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
 import java.util.List;
+import java.util.stream.Stream;
 import picocli.CommandLine.Mixin;
 
 /// The subcommands that the schedules of snapshots and of backups share.
@@ -51,10 +51,16 @@ final class ScheduleCommands {
             ScheduleCalls.Selection selection = target.select(kind);
             var _ = client.call(ScheduleCalls.REMOVE, selection);
             Target removed = Target.of(selection.volume(), selection.guest());
-            boolean isCovered = Stream.of(client.call(ScheduleCalls.LIST, new ScheduleCalls.Listing(kind))).flatMap(it -> it.runs().stream()).anyMatch(it -> it.subject().equals(removed));
+            boolean isCovered = Stream.of(client.call(ScheduleCalls.LIST, new ScheduleCalls.Listing(kind)))
+                    .flatMap(it -> it.runs().stream())
+                    .anyMatch(it -> it.subject().equals(removed));
             print(
                     Json.object().set("removed", ArgumentRecord.write(selection)),
-                    "Removed the schedule. Its %ss are kept.".formatted(kind) + (isCovered ? "\nThe schedule for all now covers %s, and prunes only later %ss.".formatted(removed, kind) : ""));
+                    "Removed the schedule. Its %ss are kept.".formatted(kind)
+                            + (isCovered
+                                    ? "\nThe schedule for all now covers %s, and prunes only later %ss."
+                                            .formatted(removed, kind)
+                                    : ""));
         }
     }
 }

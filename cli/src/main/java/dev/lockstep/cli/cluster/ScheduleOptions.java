@@ -48,10 +48,17 @@ final class ScheduleOptions {
             description = "The interval, in seconds or with the unit m, h or d. The first run begins at once.")
     private Duration interval = Duration.ZERO;
 
-    @Option(names = "--at", paramLabel = "HH:MM", description = "The local time of day from which the intervals count. Default: midnight UTC.")
+    @Option(
+            names = "--at",
+            paramLabel = "HH:MM",
+            description = "The local time of day from which the intervals count. Default: midnight UTC.")
     private @Nullable String at;
 
-    @Option(names = "--time-zone", paramLabel = "ZONE", description = "The time zone of --at and of the --keep options, such as Europe/Berlin. Default: this host's.")
+    @Option(
+            names = "--time-zone",
+            paramLabel = "ZONE",
+            description =
+                    "The time zone of --at and of the --keep options, such as Europe/Berlin. Default: this host's.")
     private @Nullable String zone;
 
     @Mixin
@@ -73,6 +80,7 @@ final class ScheduleOptions {
                 retention.daily(),
                 retention.weekly(),
                 retention.monthly(),
-                zone == null ? ZoneId.systemDefault().getId() : zone, at);
+                zone == null ? ZoneId.systemDefault().getId() : zone,
+                at);
     }
 }

@@ -30,7 +30,9 @@ final class ScheduleText {
         List<String> facts = new ArrayList<>(List.of(
                 "every " + interval(Duration.ofSeconds(schedule.intervalSeconds())),
                 "keep " + keep(schedule.keep().retention())));
-        schedule.settings().forEach((key, value) -> facts.add(key + " " + value + (key.equals(Schedule.AT) ? " " + schedule.keep().zone() : "")));
+        schedule.settings()
+                .forEach((key, value) -> facts.add(key + " " + value
+                        + (key.equals(Schedule.AT) ? " " + schedule.keep().zone() : "")));
         List<String> lines = new ArrayList<>(List.of(name(schedule.target()) + ": " + String.join("; ", facts)));
         if (!status.runs().isEmpty()) {
             lines.add(StatusText.table(status.runs(), ScheduleText::row));

@@ -53,7 +53,7 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
                     SnapshotCalls.SCHEDULE,
                     new SnapshotCalls.SetSchedule(schedule.request(Schedule.SNAPSHOT), quiesce));
             print(RecordJson.tree(status), ScheduleText.of(status));
- ScheduleCommands.printWarning(status);
+            ScheduleCommands.printWarning(status);
         }
     }
 

@@ -39,9 +39,17 @@ public final class BackupCalls {
                     otherwise = "false")
             boolean takeOver,
 
-            @Argument(value = "The bytes per second that each host copies and prunes; 0 for no limit.", otherwise = "0") long rate) {
+            @Argument(value = "The bytes per second that each host copies and prunes; 0 for no limit.", otherwise = "0")
+            long rate) {
         /// Describes a schedule without a rate limit.
-        public SetSchedule(ScheduleRequest schedule, String destination, boolean compress, boolean quiesce, @Nullable Long verifyInterval, @Nullable Long verifyRate, boolean takeOver) {
+        public SetSchedule(
+                ScheduleRequest schedule,
+                String destination,
+                boolean compress,
+                boolean quiesce,
+                @Nullable Long verifyInterval,
+                @Nullable Long verifyRate,
+                boolean takeOver) {
             this(schedule, destination, compress, quiesce, verifyInterval, verifyRate, takeOver, 0);
         }
     }

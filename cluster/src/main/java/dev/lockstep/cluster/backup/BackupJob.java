@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.backup;
 
-import java.util.Map;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
@@ -29,6 +28,7 @@ import java.io.IOException;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Consumer;
@@ -42,7 +42,9 @@ import org.slf4j.LoggerFactory;
 /// on another host.
 ///
 /// @param budgets by the schedule's target, so that its runs on this host share its rate
-record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations destinations, Map<Target, ReadPacer.Budget> budgets) implements Scheduler.Job {
+record BackupJob(
+        SnapshotHost host, SnapshotService snapshots, Destinations destinations, Map<Target, ReadPacer.Budget> budgets)
+        implements Scheduler.Job {
     // The keys of a schedule's settings.
 
     static final String DESTINATION = "destination";
@@ -71,8 +73,8 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             result =
                     backUp(run, destination, before.withFullRequest(run.health().fullRequest()), log);
         }
-        String warning =
-                Stream.concat(result.losses().stream(), Stream.ofNullable(pruning.warning())).collect(Collectors.joining("; "));
+        String warning = Stream.concat(result.losses().stream(), Stream.ofNullable(pruning.warning()))
+                .collect(Collectors.joining("; "));
         run.update(it -> it.withWarning(warning.isEmpty() ? null : warning, pruning.postponed()));
         return result.time();
     }
@@ -85,14 +87,18 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
 
         static Pruning postpone(ScheduledRun run) {
             int count = run.health().postponedPrunes() + 1;
-            return new Pruning(count < POSTPONED_PRUNES_REPORTED ? null :
-                    "the last %d runs could not prune, because a verification or another command was using the repository; end that command, or raise --verify-rate with `lockstep backup schedule set`".formatted(count), count);
+            return new Pruning(
+                    count < POSTPONED_PRUNES_REPORTED
+                            ? null
+                            : "the last %d runs could not prune, because a verification or another command was using the repository; end that command, or raise --verify-rate with `lockstep backup schedule set`"
+                                    .formatted(count),
+                    count);
         }
     }
 
     /// A complete backup.
     ///
-    /// @param losses describes a failed freeze, the blocks that its snapshot could not supply, and missing ISO images
+    /// @param losses describes a failed freeze, the blocks that its snapshot lacked, and missing ISO images
     /// @param needsEarlier whether an earlier backup has such an image, and so may have its last copy
     private record Result(int id, Instant time, List<String> losses, boolean needsEarlier) {}
 
@@ -112,10 +118,17 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                                 .formatted(backup.id(), medium.name()));
         Stream<String> lost = backup.disks().stream().flatMap(it -> Stream.ofNullable(manifest.loss(it)));
         Stream<String> unfrozen = SourceIds.hasFailedFreeze(backup)
-                ? Stream.of("backup %d is only crash-consistent: %s".formatted(backup.id(), Objects.requireNonNullElse(freezeError, "the freeze has failed; run the backup again")))
+                ? Stream.of("backup %d is only crash-consistent: %s"
+                        .formatted(
+                                backup.id(),
+                                Objects.requireNonNullElse(freezeError, "the freeze has failed; run the backup again")))
                 : Stream.empty();
         boolean needsEarlier = media.stream().anyMatch(it -> manifest.head(MediaBackup.history(it)) != null);
-        return new Result(backup.id(), time, Stream.concat(unfrozen, Stream.concat(lost, omitted)).toList(), needsEarlier);
+        return new Result(
+                backup.id(),
+                time,
+                Stream.concat(unfrozen, Stream.concat(lost, omitted)).toList(),
+                needsEarlier);
     }
 
     private Result backUp(ScheduledRun run, Destination destination, BackupHealth before, Consumer<String> log)
@@ -154,18 +167,18 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
     }
 
     /// Applies the retention. It never fails the run, whose backup is complete.
-    private Pruning prune(ScheduledRun run, Destination destination, Consumer<String> log)
-            throws InterruptedException {
+    private Pruning prune(ScheduledRun run, Destination destination, Consumer<String> log) throws InterruptedException {
         Catalog catalog = host.store().view().catalog();
         try (Repository repository = destination.open(run.subject(), Repository.Access.PRUNE);
- ReadPacer pacer = pacer(run)) {
- repository.filterReads(pacer::limit);
+                ReadPacer pacer = pacer(run)) {
+            repository.filterReads(pacer::limit);
             try {
                 ScheduleRetention retention = new ScheduleRetention(
                         run.schedule(),
                         OwnBackups.of(repository.manifest(), catalog, run.subject())
                                 .list(),
-                        run.health().damage().backups(), run.keptUntil());
+                        run.health().damage().backups(),
+                        run.keptUntil());
                 Pruner pruner = new Pruner(repository, retention::manages, log);
                 pruner.prune(retention);
                 FormerBackups.prune(run, catalog, destination, repository, pacer, log);
@@ -185,22 +198,29 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             log.accept("pruning is left to the next run: " + e.getMessage());
             return Pruning.postpone(run);
         } catch (IOException e) {
-            return new Pruning("the last one is complete, but pruning has failed on %s: %s"
-                    .formatted(host.name(), e.getMessage()), 0);
+            return new Pruning(
+                    "the last one is complete, but pruning has failed on %s: %s".formatted(host.name(), e.getMessage()),
+                    0);
         }
         return Pruning.COMPLETE;
     }
 
     private ReadPacer pacer(ScheduledRun run) {
-        return new ReadPacer(() -> run.latestSchedule().number(Schedule.RATE, 0), budgets.computeIfAbsent(run.schedule().target(), _ -> new ReadPacer.Budget()));
+        return new ReadPacer(
+                () -> run.latestSchedule().number(Schedule.RATE, 0),
+                budgets.computeIfAbsent(run.schedule().target(), _ -> new ReadPacer.Budget()));
     }
 
     private Manifest.Backup write(
-            ScheduledRun run, SnapshotGroup group, Manifest.@Nullable Backup base, Repository repository, Consumer<String> log)
+            ScheduledRun run,
+            SnapshotGroup group,
+            Manifest.@Nullable Backup base,
+            Repository repository,
+            Consumer<String> log)
             throws IOException, InterruptedException {
         try (SnapshotService.Hold hold = snapshots.hold(group.volumes(), "a backup on " + host.name());
                 Closer devices = new Closer();
- ReadPacer pacer = pacer(run)) {
+                ReadPacer pacer = pacer(run)) {
             run.releaseAtEnd(hold::close);
             SnapshotIndex index = new SnapshotIndex(host.store().view().catalog());
             List<SnapshotBackup.Disk> disks = new ArrayList<>();
@@ -208,12 +228,14 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             for (Snapshot snapshot : group.volumes()) {
                 VolumeRecord volume = index.requireVolume(snapshot);
                 volumes.add(volume);
-                Optional<Snapshot> older = Optional.ofNullable(base).map(SourceIds::snapshotId).flatMap(id -> index.find(volume, id));
+                Optional<Snapshot> older =
+                        Optional.ofNullable(base).map(SourceIds::snapshotId).flatMap(id -> index.find(volume, id));
                 disks.add(new SnapshotBackup.Disk(
                         volume.name(),
                         volume.id(),
                         volume.id() + "@" + index.catalog().clusterId(),
-                        pacer.limit(devices.add(snapshots.open(snapshot))), base == null ? null : base.sourceId(),
+                        pacer.limit(devices.add(snapshots.open(snapshot))),
+                        base == null ? null : base.sourceId(),
                         older.isEmpty() ? null : changes(older.get(), snapshot, log)));
             }
             if (group.guest() != null) {
@@ -226,7 +248,8 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
                 }
             }
             return new SnapshotBackup(
-                            SourceIds.of(group), group.time(),
+                            SourceIds.of(group),
+                            group.time(),
                             disks,
                             Contents.of(index.catalog(), volumes, group.guest()).toAttachments(),
                             run.schedule().settings().containsKey(COMPRESS))

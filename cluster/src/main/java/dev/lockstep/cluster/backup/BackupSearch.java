@@ -76,7 +76,9 @@ public record BackupSearch(
         report.accept("using backup %d of %s in %s, written by %s"
                 .formatted(
                         chosen.backup().id(),
-                        chosen.backup().localTime() + SourceIds.label(chosen.backup()), chosen.repository(), chosen.origin().equals(Origins.UNKNOWN)
+                        chosen.backup().localTime() + SourceIds.label(chosen.backup()),
+                        chosen.repository(),
+                        chosen.origin().equals(Origins.UNKNOWN)
                                 ? "an unknown source"
                                 : (isLocal(chosen) ? "this cluster, " : "another cluster, ") + chosen.origin()));
         if (chosen.same() && !all.stream().allMatch(Match::same)) {

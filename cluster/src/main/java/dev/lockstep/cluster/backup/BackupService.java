@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.backup;
 
-import java.util.concurrent.ConcurrentHashMap;
 import dev.lockstep.backup.Location;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.block.filter.throttle.Rate;
@@ -34,6 +33,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 
 /// The backup schedules on one host: their commands, their runs, and the removal of what a schedule leaves.
@@ -60,7 +60,10 @@ public final class BackupService implements AutoCloseable {
         this.scheduler = scheduler;
         destinations = new Destinations(host, secrets);
         watch = new LocationWatch(host.name());
-        scheduler.register(Schedule.BACKUP, PARALLEL_RUNS, watch.guard(new BackupJob(host, snapshots, destinations, new ConcurrentHashMap<>())));
+        scheduler.register(
+                Schedule.BACKUP,
+                PARALLEL_RUNS,
+                watch.guard(new BackupJob(host, snapshots, destinations, new ConcurrentHashMap<>())));
         scheduler.register(Schedule.VERIFICATION, 1, watch.guard(new VerificationJob(host, snapshots, destinations)));
         presence = new PresenceCheck(host, destinations, watch);
     }
@@ -124,7 +127,7 @@ public final class BackupService implements AutoCloseable {
                             scheduler.editor().subjects(view, schedule),
                             schedule.target().equals(Target.ALL));
                     root.markScheduled();
- return destination.hasRepository(schedule.target());
+                    return destination.hasRepository(schedule.target());
                 })
                 .await();
         // The schedule is useless unless a host has its destination, and even this one may have no lease.

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.backup;
 
-import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Restorer;
@@ -28,6 +27,7 @@ import dev.lockstep.cluster.guest.GuestPolicy;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.SnapshotLimits;
 import dev.lockstep.colo.volume.ClientServer;
@@ -139,7 +139,7 @@ public final class ClusterRestore {
                 for (Part part : overwritten) {
                     overwrite(part);
                 }
- client.deferSchedules(fresh.stream().map(Part::volume).toList(), false);
+                client.deferSchedules(fresh.stream().map(Part::volume).toList(), false);
             });
             Path socket = socket(names.values().iterator().next());
             String xml = GuestDefinitions.copy(

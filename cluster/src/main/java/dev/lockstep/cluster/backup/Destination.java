@@ -66,7 +66,9 @@ public record Destination(
     boolean hasRepository(Target target) {
         try {
             Location root = root();
-            return target.equals(Target.ALL) ? !root.repositories().equals(List.of(root)) : Repository.exists(of(root, target));
+            return target.equals(Target.ALL)
+                    ? !root.repositories().equals(List.of(root))
+                    : Repository.exists(of(root, target));
         } catch (IOException _) {
             // Its runs report the damage.
             return true;

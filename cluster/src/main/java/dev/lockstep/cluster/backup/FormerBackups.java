@@ -1,16 +1,16 @@
 package dev.lockstep.cluster.backup;
 
-import java.time.Instant;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Verifier;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduledRun;
 import dev.lockstep.cluster.schedule.Target;
 import java.io.IOException;
+import java.time.Instant;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
@@ -28,12 +28,17 @@ record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verif
     ///
     /// @param current the repository that the run has written to
     static void prune(
-            ScheduledRun run, Catalog catalog, Destination destination, Repository current, ReadPacer pacer, Consumer<String> log)
+            ScheduledRun run,
+            Catalog catalog,
+            Destination destination,
+            Repository current,
+            ReadPacer pacer,
+            Consumer<String> log)
             throws IOException, InterruptedException {
         Verifier verifier = new Verifier(current, Verifier.Depth.CHECKSUM);
         for (String name : catalog.volumes().keySet()) {
             Target volume = Target.volume(name);
- Instant keptUntil = run.formerKeptUntil(name);
+            Instant keptUntil = run.formerKeptUntil(name);
             if (!catalog.guestOf(name).map(Target::guest).equals(Optional.of(run.subject()))
                     || keptUntil.isAfter(Time.now())
                     || !Repository.exists(destination.locate(volume))
@@ -47,10 +52,14 @@ record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verif
                             && it.disks().stream().allMatch(disk -> disk.lost().isEmpty()))
                     .toList();
             try (Repository former = destination.open(volume, Repository.Access.PRUNE)) {
- former.filterReads(pacer::limit);
+                former.filterReads(pacer::limit);
                 new Pruner(
                                 former,
-                                OwnBackups.of(former.manifest().only(it -> it.instant().isAfter(keptUntil)), catalog, volume)
+                                OwnBackups.of(
+                                                former.manifest()
+                                                        .only(it -> it.instant().isAfter(keptUntil)),
+                                                catalog,
+                                                volume)
                                         .list()::contains,
                                 it -> log.accept(volume + ": " + it))
                         .prune(new FormerBackups(run.schedule().keep(), successors, verifier));

@@ -1,19 +1,19 @@
 package dev.lockstep.cluster.backup;
 
-import java.util.concurrent.ConcurrentHashMap;
-import java.time.Duration;
-import java.io.IOException;
-import java.time.Instant;
 import dev.lockstep.backup.Location;
-import java.util.Map;
-import org.jspecify.annotations.Nullable;
-import java.util.Objects;
-import java.util.Optional;
 import dev.lockstep.backup.Repository;
-import dev.lockstep.cluster.schedule.ScheduledRun;
-import dev.lockstep.cluster.schedule.Scheduler;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.ScheduledRun;
+import dev.lockstep.cluster.schedule.Scheduler;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
 
 /// Detects directories that have stopped responding, as a hard NFS mount does, and keeps them from holding up runs.
 /// Requests to S3 have time-outs of their own. Thread-safe.
@@ -43,13 +43,18 @@ final class LocationWatch {
 
     private Probe probe(String location) {
         probes.values().removeIf(it -> it.task().isDone());
-        return probes.computeIfAbsent(location, _ -> new Probe(
-                Task.onDisk(() -> Location.isS3(location) || Repository.exists(Location.parse(location, null))), Time.nanos()));
+        return probes.computeIfAbsent(
+                location,
+                _ -> new Probe(
+                        Task.onDisk(() -> Location.isS3(location) || Repository.exists(Location.parse(location, null))),
+                        Time.nanos()));
     }
 
     /// Returns a warning if a location has not responded for some time, without waiting.
     Optional<String> silence(String location) {
-        return Time.since(probe(location).startNanos()).compareTo(REPORT_TIMEOUT) < 0 ? Optional.empty() : Optional.of(describe(location));
+        return Time.since(probe(location).startNanos()).compareTo(REPORT_TIMEOUT) < 0
+                ? Optional.empty()
+                : Optional.of(describe(location));
     }
 
     /// Waits a limited time for any response of a location, which may be an error.
@@ -60,7 +65,8 @@ final class LocationWatch {
     }
 
     private String describe(String location) {
-        return "%s does not respond to %s; check its file server and its mount, or set the schedule with another --repo".formatted(location, host);
+        return "%s does not respond to %s; check its file server and its mount, or set the schedule with another --repo"
+                .formatted(location, host);
     }
 
     /// Returns a job that ends after an interrupt or a long silence, even if its thread is blocked in the repository.
@@ -99,7 +105,8 @@ final class LocationWatch {
         }
     }
 
-    private static void replaceAbsence(ScheduledRun run, @Nullable String old, @Nullable String next) throws IOException, InterruptedException {
+    private static void replaceAbsence(ScheduledRun run, @Nullable String old, @Nullable String next)
+            throws IOException, InterruptedException {
         run.update(it -> Objects.equals(it.absence(), old) ? it.found(it.goodMs(), next) : it);
     }
 }

@@ -48,7 +48,9 @@ final class PresenceCheck {
             boolean isS3 = Location.isS3(schedule.location());
             String silence = watch.silence(schedule.location()).orElse(null);
             for (ScheduledRun run : completed) {
-                if (silence != null && run.schedule().equals(schedule) && run.health().absence() == null) {
+                if (silence != null
+                        && run.schedule().equals(schedule)
+                        && run.health().absence() == null) {
                     run.update(it -> it.found(it.goodMs(), silence));
                 }
             }
@@ -84,8 +86,7 @@ final class PresenceCheck {
             List<Integer> damaged = health.damage().backups();
             Set<Integer> unusable = new HashSet<>(damaged);
             String absence = own.list().isEmpty() || own.newestMsExcept(Set.of()) < health.newestMs()
-                    ? "the last one is no longer in "
-                            + run.schedule().location()
+                    ? "the last one is no longer in " + run.schedule().location()
                     : null;
             for (Manifest.Backup backup : own.list().reversed()) {
                 if (!damaged.contains(backup.id())) {

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.backup;
 
-import java.util.function.LongSupplier;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.filter.FilterDevice;
@@ -8,6 +7,7 @@ import dev.lockstep.cluster.runtime.Time;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.LongSupplier;
 
 /// Limits the rate at which devices are read, all together, on the clock of the cluster's runtime. Closing it fails
 /// further reads. Thread-safe.
@@ -46,8 +46,8 @@ final class ReadPacer implements AutoCloseable {
 
     private void admit(int bytes) throws BlockException {
         long rate = bytesPerSecond.getAsLong();
- long costNanos = rate == 0 ? 0 : (long) (1e9 * bytes / rate);
- long now = Time.nanos();
+        long costNanos = rate == 0 ? 0 : (long) (1e9 * bytes / rate);
+        long now = Time.nanos();
         long waitNanos = budget.next.getAndUpdate(it -> now + Math.max(0, it - now) + costNanos) - now;
         try {
             if (waitNanos > 0) {

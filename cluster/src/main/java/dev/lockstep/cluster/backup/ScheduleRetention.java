@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.backup;
 
-import java.time.Instant;
 import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.cluster.schedule.Schedule;
+import java.time.Instant;
 import java.time.ZoneId;
 import java.util.HashSet;
 import java.util.List;
@@ -17,13 +17,15 @@ import java.util.function.Predicate;
 ///
 /// @param damaged the IDs of the backups that are known to be damaged. They displace no intact one
 /// @param keptUntil the time up to which backups are left alone
-record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Integer> damaged, Instant keptUntil) implements Pruner.Policy {
+record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Integer> damaged, Instant keptUntil)
+        implements Pruner.Policy {
     /// The key of the setting with the time of `--take-over`, in seconds since the epoch.
     static final String TAKE_OVER = "take-over";
 
     /// Whether the schedule may remove a backup.
     boolean manages(Manifest.Backup backup) {
-        return backup.instant().isAfter(keptUntil) && (own.contains(backup) || backup.instant().getEpochSecond() <= schedule.number(TAKE_OVER, -1));
+        return backup.instant().isAfter(keptUntil)
+                && (own.contains(backup) || backup.instant().getEpochSecond() <= schedule.number(TAKE_OVER, -1));
     }
 
     @Override

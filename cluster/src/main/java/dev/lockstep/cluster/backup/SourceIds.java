@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.backup;
 
 import dev.lockstep.backup.Manifest;
-import org.jspecify.annotations.Nullable;
 import dev.lockstep.cluster.snapshot.SnapshotGroup;
+import org.jspecify.annotations.Nullable;
 
 /// The source ID of a cluster's backup: its snapshot's ID, followed by a label if a requested freeze has failed.
 ///

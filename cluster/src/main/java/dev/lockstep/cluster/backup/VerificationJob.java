@@ -36,7 +36,8 @@ record VerificationJob(SnapshotHost host, SnapshotService snapshots, Destination
     @Override
     public Instant run(ScheduledRun run) throws IOException, InterruptedException {
         try (Repository repository = destinations.of(run.schedule()).open(run.subject(), Repository.Access.READ);
-                ReadPacer pacer = new ReadPacer(() -> run.latestSchedule().number(RATE, RATE_DEFAULT), new ReadPacer.Budget())) {
+                ReadPacer pacer =
+                        new ReadPacer(() -> run.latestSchedule().number(RATE, RATE_DEFAULT), new ReadPacer.Budget())) {
             repository.filterReads(pacer::limit);
             OwnBackups own =
                     OwnBackups.of(repository.manifest(), host.store().view().catalog(), run.subject());
@@ -101,7 +102,9 @@ record VerificationJob(SnapshotHost host, SnapshotService snapshots, Destination
 
     private List<Snapshot> sources(Manifest.Backup backup) throws IOException, InterruptedException {
         return new SnapshotIndex(host.store().refresh().catalog())
-                .all().stream().filter(it -> it.id().equals(SourceIds.snapshotId(backup))).toList();
+                .all().stream()
+                        .filter(it -> it.id().equals(SourceIds.snapshotId(backup)))
+                        .toList();
     }
 
     /// Compares everything but the ranges that the backup lists as lost.

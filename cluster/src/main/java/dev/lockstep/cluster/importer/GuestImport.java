@@ -1,8 +1,5 @@
 package dev.lockstep.cluster.importer;
 
-import dev.lockstep.cluster.snapshot.Snapshot;
-import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import java.util.stream.Stream;
 import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.graph.Gate;
@@ -20,6 +17,8 @@ import dev.lockstep.cluster.guest.GuestCalls.ImportCheck;
 import dev.lockstep.cluster.guest.GuestCalls.Importable;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
@@ -37,6 +36,7 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// Moves one domain's state into volumes. One thread runs it once.
 ///
@@ -271,7 +271,8 @@ public final class GuestImport {
     }
 
     /// Creates a volume that schedules skip until it belongs to the guest.
-    private VolumeStatus createVolume(String name, long bytes, ClusterClient.Importer content) throws IOException, InterruptedException {
+    private VolumeStatus createVolume(String name, long bytes, ClusterClient.Importer content)
+            throws IOException, InterruptedException {
         return client.create(name, bytes, replicas, export -> {
             client.deferSchedules(List.of(name), true);
             content.write(export);
@@ -356,7 +357,10 @@ public final class GuestImport {
             Time.sleep(POLL_INTERVAL);
         }
         // The schedules of an earlier release take snapshots of a half-filled volume.
-        client.delete(volume, Stream.of(client.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(volume, false))).noneMatch(it -> it.owner() == Snapshot.Owner.USER));
+        client.delete(
+                volume,
+                Stream.of(client.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(volume, false)))
+                        .noneMatch(it -> it.owner() == Snapshot.Owner.USER));
         progress.accept("deleted the unused volume " + volume);
     }
 }

@@ -53,7 +53,10 @@ public record BackupHealth(
                 timeMs,
                 timeMs,
                 presentVerifiedMs(),
-                null, warning, postponedPrunes, Objects.equals(fullRequest, before.fullRequest) ? null : fullRequest,
+                null,
+                warning,
+                postponedPrunes,
+                Objects.equals(fullRequest, before.fullRequest) ? null : fullRequest,
                 Objects.equals(damage.alert, before.damage.alert)
                         ? new Damage(null, damage.backups, damage.differing)
                         : damage);
@@ -61,7 +64,8 @@ public record BackupHealth(
 
     /// Returns the state after a look at the repository.
     public BackupHealth found(long nextGoodMs, @Nullable String nextAbsence) {
-        return new BackupHealth(newestMs, nextGoodMs, verifiedMs, nextAbsence, warning, postponedPrunes, fullRequest, damage);
+        return new BackupHealth(
+                newestMs, nextGoodMs, verifiedMs, nextAbsence, warning, postponedPrunes, fullRequest, damage);
     }
 
     public BackupHealth withVerified(long timeMs) {

@@ -3,10 +3,10 @@ package dev.lockstep.cluster.schedule;
 import java.time.Instant;
 import java.time.LocalDateTime;
 import java.time.LocalTime;
-import org.jspecify.annotations.Nullable;
-import java.util.Optional;
 import java.time.ZoneId;
 import java.time.ZoneOffset;
+import java.util.Optional;
+import org.jspecify.annotations.Nullable;
 
 /// The times at which the runs of a schedule are due, in milliseconds since the epoch.
 ///
@@ -25,7 +25,9 @@ record Cadence(long intervalMs, @Nullable LocalTime at, ZoneId zone) {
 
     /// Parses `HH:MM`; empty if the text is anything else.
     static Optional<LocalTime> parse(String text) {
-        return Optional.of(text).filter(it -> it.matches("([01]?[0-9]|2[0-3]):[0-5][0-9]")).map(it -> LocalTime.parse(it.indexOf(':') == 1 ? "0" + it : it));
+        return Optional.of(text)
+                .filter(it -> it.matches("([01]?[0-9]|2[0-3]):[0-5][0-9]"))
+                .map(it -> LocalTime.parse(it.indexOf(':') == 1 ? "0" + it : it));
     }
 
     /// Returns the first time that is later than the given one.
@@ -33,14 +35,21 @@ record Cadence(long intervalMs, @Nullable LocalTime at, ZoneId zone) {
         if (at == null) {
             return (afterMs / intervalMs + 1) * intervalMs;
         }
-        long localMs = afterMs + 1000L * zone.getRules().getOffset(Instant.ofEpochMilli(afterMs)).getTotalSeconds();
+        long localMs = afterMs
+                + 1000L
+                        * zone.getRules()
+                                .getOffset(Instant.ofEpochMilli(afterMs))
+                                .getTotalSeconds();
         long elapsedMs = Math.floorMod(localMs - 1000L * at.toSecondOfDay(), intervalMs);
         if (intervalMs <= HOUR_MS) {
             // Frequent runs continue through a repeated hour.
             return afterMs - elapsedMs + intervalMs;
         }
         for (long slotMs = localMs - elapsedMs; ; slotMs += intervalMs) {
-            long dueMs = LocalDateTime.ofInstant(Instant.ofEpochMilli(slotMs), ZoneOffset.UTC).atZone(zone).toInstant().toEpochMilli();
+            long dueMs = LocalDateTime.ofInstant(Instant.ofEpochMilli(slotMs), ZoneOffset.UTC)
+                    .atZone(zone)
+                    .toInstant()
+                    .toEpochMilli();
             if (dueMs > afterMs) {
                 return dueMs;
             }

@@ -2,12 +2,12 @@ package dev.lockstep.cluster.schedule;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
-import java.util.Collection;
-import java.time.Duration;
-import java.io.IOException;
-import java.util.stream.Stream;
-import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.runtime.Time;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Collection;
+import java.util.stream.Stream;
 
 /// Keeps the schedules for all away from a new volume until it has joined the guest for which it was created.
 ///
@@ -24,7 +24,8 @@ public record Deferral(long untilMs) {
     ///
     /// @param lasting whether the deferral outlasts an interrupted command, whose volumes may be half filled
     public static CatalogEdit begin(Catalog catalog, Collection<String> volumes, boolean lasting) throws IOException {
-        Deferral deferral = new Deferral(lasting ? 0 : Time.now().plus(GUEST_TIMEOUT).toEpochMilli());
+        Deferral deferral =
+                new Deferral(lasting ? 0 : Time.now().plus(GUEST_TIMEOUT).toEpochMilli());
         CatalogEdit edit = new CatalogEdit();
         for (String name : volumes) {
             edit.put(KEYS + catalog.select(name).id(), deferral);
@@ -34,11 +35,15 @@ public record Deferral(long untilMs) {
 
     static boolean applies(Catalog catalog, VolumeRecord volume, long nowMs) {
         return catalog.guestOf(volume.name()).isEmpty()
-                && catalog.record(KEYS + volume.id(), Deferral.class).filter(it -> it.untilMs == 0 || nowMs < it.untilMs).isPresent();
+                && catalog.record(KEYS + volume.id(), Deferral.class)
+                        .filter(it -> it.untilMs == 0 || nowMs < it.untilMs)
+                        .isPresent();
     }
 
     /// Returns the keys of the deferrals that have ended.
     static Stream<String> obsoleteKeys(Catalog catalog, long nowMs) {
-        return catalog.entries(KEYS).keySet().stream().filter(key -> catalog.volumes().values().stream().noneMatch(it -> key.equals(KEYS + it.id()) && applies(catalog, it, nowMs)));
+        return catalog.entries(KEYS).keySet().stream()
+                .filter(key -> catalog.volumes().values().stream()
+                        .noneMatch(it -> key.equals(KEYS + it.id()) && applies(catalog, it, nowMs)));
     }
 }

@@ -32,7 +32,9 @@ record RetentionScope(Catalog catalog, Schedule schedule) {
     /// Whether storing the schedule may prune something earlier than the present schedules would.
     boolean mayShorten() {
         return stored(schedule.target())
-                .or(() -> stored(Target.ALL).filter(_ -> catalog.get(key(schedule.kind(), schedule.target())).isEmpty()))
+                .or(() -> stored(Target.ALL)
+                        .filter(_ -> catalog.get(key(schedule.kind(), schedule.target()))
+                                .isEmpty()))
                 .filter(schedule::keepsAsLongAs)
                 .isEmpty();
     }
@@ -41,11 +43,15 @@ record RetentionScope(Catalog catalog, Schedule schedule) {
     ///
     /// @throws IOException if a host of an earlier release would prune them nevertheless
     void protect(ClusterView view, CatalogEdit edit, long nowMs) throws IOException {
-        if (stored(Target.ALL).filter(it -> it.location().equals(schedule.location())).isPresent()) {
+        if (stored(Target.ALL)
+                .filter(it -> it.location().equals(schedule.location()))
+                .isPresent()) {
             Feature.REMOVED_SCHEDULES.require(view);
         }
         // The host of the last run may have a clock that is ahead.
-        long endMs = catalog.record(ScheduleIndex.runsKey(schedule.kind(), schedule.target()), RunRecord.class).map(RunRecord::endMs).orElse(0L);
+        long endMs = catalog.record(ScheduleIndex.runsKey(schedule.kind(), schedule.target()), RunRecord.class)
+                .map(RunRecord::endMs)
+                .orElse(0L);
         edit.put(key(schedule.kind(), schedule.target()), new Removed(schedule, Math.max(nowMs, endMs)));
     }
 
@@ -57,9 +63,11 @@ record RetentionScope(Catalog catalog, Schedule schedule) {
         if (!schedule.target().equals(Target.ALL)) {
             return 0;
         }
-        Predicate<Schedule> wasOwn = it -> it.kind().equals(schedule.kind()) && (it.target().equals(subject) || it.isBoundTo(runs.subjectId()));
+        Predicate<Schedule> wasOwn = it ->
+                it.kind().equals(schedule.kind()) && (it.target().equals(subject) || it.isBoundTo(runs.subjectId()));
         // A guest that returns with another UUID or another name loses its schedule without a removal.
-        boolean lostOwn = catalog.records(ScheduleIndex.SCHEDULES, Schedule.class).values().stream().anyMatch(wasOwn);
+        boolean lostOwn = catalog.records(ScheduleIndex.SCHEDULES, Schedule.class).values().stream()
+                .anyMatch(wasOwn);
         return catalog.records(REMOVED, Removed.class).values().stream()
                 .filter(it -> wasOwn.test(it.schedule()))
                 .mapToLong(Removed::timeMs)
@@ -68,14 +76,20 @@ record RetentionScope(Catalog catalog, Schedule schedule) {
 
     /// Returns the time up to which a guest's run must keep everything that a volume had before it joined the guest.
     long formerKeptUntilMs(Target volume) {
-        return stored(volume).isPresent() || stored(Target.ALL).filter(schedule::keepsAsLongAs).isEmpty()
+        return stored(volume).isPresent()
+                        || stored(Target.ALL).filter(schedule::keepsAsLongAs).isEmpty()
                 ? Long.MAX_VALUE
-                : catalog.record(key(schedule.kind(), volume), Removed.class).map(Removed::timeMs).orElse(0L);
+                : catalog.record(key(schedule.kind(), volume), Removed.class)
+                        .map(Removed::timeMs)
+                        .orElse(0L);
     }
 
     /// Whether a subject now has another schedule, or none.
     boolean isReplaced(Target subject, String subjectId) {
-        return !stored(subject).filter(it -> it.admits(subjectId)).or(() -> stored(Target.ALL)).equals(Optional.of(schedule));
+        return !stored(subject)
+                .filter(it -> it.admits(subjectId))
+                .or(() -> stored(Target.ALL))
+                .equals(Optional.of(schedule));
     }
 
     private Optional<Schedule> stored(Target target) {

@@ -87,7 +87,8 @@ record RunRecord(
                 error,
                 failures,
                 requests,
-                attemptMs > successMs && (claim != null || failures > 0) ? attemptMs : next.startMs(), endMs,
+                attemptMs > successMs && (claim != null || failures > 0) ? attemptMs : next.startMs(),
+                endMs,
                 health);
     }
 
@@ -101,11 +102,13 @@ record RunRecord(
     }
 
     RunRecord withHealth(BackupHealth next) {
-        return new RunRecord(subjectId, firstMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, next);
+        return new RunRecord(
+                subjectId, firstMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, next);
     }
 
     RunRecord dueSince(long nowMs) {
-        return new RunRecord(subjectId, nowMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, health);
+        return new RunRecord(
+                subjectId, nowMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, health);
     }
 
     RunRecord requested() {
@@ -124,6 +127,16 @@ record RunRecord(
     RunRecord failed(long nowMs, String cause) {
         String shown = cause.substring(0, Math.min(cause.length(), ERROR_CHARS_MAX));
         return new RunRecord(
-                subjectId, firstMs, null, successMs, nowMs, shown, failures + 1, laterRequests(), attemptMs, nowMs, health);
+                subjectId,
+                firstMs,
+                null,
+                successMs,
+                nowMs,
+                shown,
+                failures + 1,
+                laterRequests(),
+                attemptMs,
+                nowMs,
+                health);
     }
 }

@@ -1,18 +1,18 @@
 package dev.lockstep.cluster.schedule;
 
-import java.time.LocalTime;
-import java.util.Optional;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Sorted;
 import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.LocalTime;
 import java.time.ZoneId;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.function.Function;
 
 /// Recurring work on a target. A target has at most one schedule of each kind.
@@ -68,7 +68,12 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
 
         private boolean includes(Keep other) {
             Retention less = other.retention;
-            return retention.last() >= less.last() && retention.hourly() >= less.hourly() && retention.daily() >= less.daily() && retention.weekly() >= less.weekly() && retention.monthly() >= less.monthly() && ZoneId.of(zone).getRules().equals(ZoneId.of(other.zone).getRules());
+            return retention.last() >= less.last()
+                    && retention.hourly() >= less.hourly()
+                    && retention.daily() >= less.daily()
+                    && retention.weekly() >= less.weekly()
+                    && retention.monthly() >= less.monthly()
+                    && ZoneId.of(zone).getRules().equals(ZoneId.of(other.zone).getRules());
         }
 
         /// Returns the items to keep, oldest first.
@@ -111,7 +116,10 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
 
     /// Whether this schedule continues the series of another one, and prunes nothing earlier than that would.
     boolean keepsAsLongAs(Schedule other) {
-        return keep.includes(other.keep) && intervalSeconds >= other.intervalSeconds && location().equals(other.location()) && other.admits(settings.getOrDefault(GUEST_UUID, ""));
+        return keep.includes(other.keep)
+                && intervalSeconds >= other.intervalSeconds
+                && location().equals(other.location())
+                && other.admits(settings.getOrDefault(GUEST_UUID, ""));
     }
 
     /// Returns the location of backups; an empty text for snapshots.

@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.schedule;
 
-import java.util.List;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The commands that all kinds of schedules share. Each kind has its own command to set one.
@@ -59,9 +59,15 @@ public final class ScheduleCalls {
                     Nothing.class)
             .needs(Feature.SCHEDULES);
 
-    public record Defer(@Argument("The new volumes.") List<String> volumes, @Argument("Whether that has no time limit.") boolean lasting) {}
+    public record Defer(
+            @Argument("The new volumes.") List<String> volumes,
+            @Argument("Whether that has no time limit.") boolean lasting) {}
 
-    public static final Call<Defer, Nothing> DEFER = Call.command("x-host-schedule-defer", "Keeps the schedules for all away from volumes until they have joined a guest.", Defer.class, Nothing.class);
+    public static final Call<Defer, Nothing> DEFER = Call.command(
+            "x-host-schedule-defer",
+            "Keeps the schedules for all away from volumes until they have joined a guest.",
+            Defer.class,
+            Nothing.class);
 
     private ScheduleCalls() {}
 }

@@ -1,20 +1,20 @@
 package dev.lockstep.cluster.schedule;
 
-import java.util.ArrayList;
-import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
-import java.util.concurrent.atomic.AtomicBoolean;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
-import java.util.function.Function;
+import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
 import java.io.IOException;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Function;
 
 /// Sets and removes schedules. No change shortens the life of existing backups or snapshots without a warning.
 /// Thread-safe.
@@ -36,17 +36,21 @@ public final class ScheduleEditor {
     /// @param hasEarlier whether the target may have backups or scheduled snapshots already
     /// @throws IOException if it is invalid, its target does not exist, or a host is not upgraded
     public ScheduleStatus put(Schedule schedule, boolean hasEarlier) throws IOException, InterruptedException {
- AtomicBoolean shortens = new AtomicBoolean();
+        AtomicBoolean shortens = new AtomicBoolean();
         ClusterView stored = change(view -> {
             check(view, schedule);
- shortens.set(hasEarlier && new RetentionScope(view.catalog(), index(view).bind(schedule)).mayShorten());
+            shortens.set(
+                    hasEarlier && new RetentionScope(view.catalog(), index(view).bind(schedule)).mayShorten());
             return new CatalogEdit()
                     .put(
                             ScheduleIndex.key(schedule.kind(), schedule.target()),
                             index(view).bind(schedule));
         });
-        ScheduleStatus status = index(stored).status(index(stored).bind(schedule), Time.now().toEpochMilli());
-        String warning = "this retention also applies to the existing %1$ss of %2$s, so runs may prune those that an earlier schedule would have kept; `lockstep %1$s pin` protects one".formatted(schedule.kind(), schedule.target());
+        ScheduleStatus status =
+                index(stored).status(index(stored).bind(schedule), Time.now().toEpochMilli());
+        String warning =
+                "this retention also applies to the existing %1$ss of %2$s, so runs may prune those that an earlier schedule would have kept; `lockstep %1$s pin` protects one"
+                        .formatted(schedule.kind(), schedule.target());
         return new ScheduleStatus(status.schedule(), status.runs(), status.notes(), shortens.get() ? warning : null);
     }
 
@@ -111,9 +115,11 @@ public final class ScheduleEditor {
                     throw new IOException("there is no such schedule");
                 }
                 CatalogEdit edit = new CatalogEdit().delete(key);
-                Optional<Schedule> own = view.catalog().record(key, Schedule.class).filter(_ -> !target.equals(Target.ALL));
+                Optional<Schedule> own =
+                        view.catalog().record(key, Schedule.class).filter(_ -> !target.equals(Target.ALL));
                 if (own.isPresent()) {
-                    new RetentionScope(view.catalog(), own.get()).protect(view, edit, Time.now().toEpochMilli());
+                    new RetentionScope(view.catalog(), own.get())
+                            .protect(view, edit, Time.now().toEpochMilli());
                 }
                 return edit;
             });

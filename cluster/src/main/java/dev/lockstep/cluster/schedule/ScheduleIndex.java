@@ -1,8 +1,5 @@
 package dev.lockstep.cluster.schedule;
 
-import dev.lockstep.cluster.advice.Action;
-import dev.lockstep.cluster.advice.Advice;
-import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -11,15 +8,11 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.plan.Reachability;
-import java.time.Instant;
-import java.time.temporal.ChronoUnit;
-import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -83,7 +76,7 @@ public final class ScheduleIndex {
     }
 
     private ScheduleIndex(ClusterView view, Catalog catalog, Collection<Definition> guests, Construction construction) {
- this.construction = construction;
+        this.construction = construction;
         this.view = view;
         this.catalog = catalog;
         guests.forEach(it -> this.guests.put(it.name(), it));
@@ -202,19 +195,28 @@ public final class ScheduleIndex {
 
     /// Returns why a task's subject is skipped as unfinished; empty if it is not, or the operator has requested a run.
     Optional<String> obstacle(Assignment task, long nowMs) {
-        if (runs(task).requests() > 0 || (task.is(Schedule.VERIFICATION) && runs(task, Schedule.BACKUP).successMs() > 0)) {
+        if (runs(task).requests() > 0
+                || (task.is(Schedule.VERIFICATION)
+                        && runs(task, Schedule.BACKUP).successMs() > 0)) {
             return Optional.empty();
         }
         Stream<VolumeRecord> volumes = task.subject().type() == Target.Type.GUEST
-                ? Stream.ofNullable(guests.get(task.subject().name())).flatMap(it -> it.volumes().stream()).flatMap(it -> Stream.ofNullable(catalog.volumes().get(it)))
+                ? Stream.ofNullable(guests.get(task.subject().name()))
+                        .flatMap(it -> it.volumes().stream())
+                        .flatMap(it -> Stream.ofNullable(catalog.volumes().get(it)))
                 : Stream.ofNullable(task.volume());
-        return volumes.flatMap(it -> obstacle(task.schedule(), it, nowMs).stream()).findFirst();
+        return volumes.flatMap(it -> obstacle(task.schedule(), it, nowMs).stream())
+                .findFirst();
     }
 
     private Optional<String> obstacle(Schedule schedule, VolumeRecord volume, long nowMs) {
         return schedule.target().equals(Target.ALL) && Deferral.applies(catalog, volume, nowMs)
-                ? Optional.of("%s has not joined its guest yet; if `lockstep guest import` was interrupted, repeat it".formatted(volume.name()))
-                : construction.of(view, volume).map(it -> "%1$s is still being %2$s; see `lockstep volume status %1$s`".formatted(volume.name(), it));
+                ? Optional.of("%s has not joined its guest yet; if `lockstep guest import` was interrupted, repeat it"
+                        .formatted(volume.name()))
+                : construction
+                        .of(view, volume)
+                        .map(it -> "%1$s is still being %2$s; see `lockstep volume status %1$s`"
+                                .formatted(volume.name(), it));
     }
 
     /// Returns when a task's next run is due; [Long#MAX_VALUE] for never.
@@ -229,13 +231,17 @@ public final class ScheduleIndex {
                 return backups.firstMs() + Math.min(task.intervalMs(), FIRST_VERIFICATION_MS);
             }
             // Verifications that follow each other directly would keep every run from pruning.
-            if (backups.backups().postponedPrunes() > 0 && backups.failures() == 0 && backups.successMs() < runs.endMs() && runs.endMs() <= nowMs + RunRecord.SKEW_MS) {
+            if (backups.backups().postponedPrunes() > 0
+                    && backups.failures() == 0
+                    && backups.successMs() < runs.endMs()
+                    && runs.endMs() <= nowMs + RunRecord.SKEW_MS) {
                 return Long.MAX_VALUE;
             }
             if (runs.failures() > 0 && backups.successMs() > runs.errorMs()) {
                 return backups.successMs();
             }
-            if (runs.failures() == 0 && awaitsBackup(task, runs.dueMs(task.schedule().cadence(), nowMs), nowMs)) {
+            if (runs.failures() == 0
+                    && awaitsBackup(task, runs.dueMs(task.schedule().cadence(), nowMs), nowMs)) {
                 return Long.MAX_VALUE;
             }
         }
@@ -255,19 +261,21 @@ public final class ScheduleIndex {
     /// Whether the backups of a task have gone unverified for two intervals, and one backup that they may await.
     boolean isUnverified(Assignment task, long nowMs) {
         RunRecord checks = runs(task.verification());
-        long since = checks.successMs() > 0 ? Math.max(checks.successMs(), checks.endMs()) : runs(task).firstMs();
+        long since = checks.successMs() > 0
+                ? Math.max(checks.successMs(), checks.endMs())
+                : runs(task).firstMs();
         return task.schedule().verifySeconds() > 0
                 && runs(task).successMs() > 0
                 && checks.failures() == 0
                 && Feature.BACKUP_CHECKS.obstacle(view).isEmpty()
-                && RunRecord.isOverdue(since + task.intervalMs(), task.verification().intervalMs(), nowMs);
+                && RunRecord.isOverdue(
+                        since + task.intervalMs(), task.verification().intervalMs(), nowMs);
     }
 
     /// Returns the location of each task by its key; an empty text for snapshots.
     Map<String, String> locations() {
         return tasks().stream()
-                .collect(Collectors.toMap(
-                        Assignment::key, it -> it.schedule().location()));
+                .collect(Collectors.toMap(Assignment::key, it -> it.schedule().location()));
     }
 
     RunRecord runs(Assignment task) {
@@ -311,7 +319,6 @@ public final class ScheduleIndex {
                 ? Optional.empty()
                 : Optional.of(hosts.get(Math.floorMod(runs(task).failures(), hosts.size())));
     }
-
 
     ScheduleStatus status(Schedule schedule, long nowMs) {
         return new ScheduleReport(this, nowMs).status(schedule);

@@ -2,16 +2,16 @@ package dev.lockstep.cluster.schedule;
 
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
-import java.util.ArrayList;
-import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
-import java.time.temporal.ChronoUnit;
-import java.time.Instant;
-import java.util.List;
 import dev.lockstep.cluster.advice.Note;
-import org.jspecify.annotations.Nullable;
+import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Derives the status of schedules from the stored results and the time, so that no run has to end for a warning.
 record ScheduleReport(ScheduleIndex index, long nowMs) {
@@ -38,19 +38,34 @@ record ScheduleReport(ScheduleIndex index, long nowMs) {
         ScheduleStatus.Runs runs = status(task);
         Optional<String> obstacle = index.obstacle(task, nowMs);
         // Only backups have a command that runs them out of turn.
-        Advice remedy = task.is(Schedule.BACKUP) ? advice(Action.RUN_SCHEDULE, task.schedule(), task.subject()) : Advice.WAIT;
+        Advice remedy =
+                task.is(Schedule.BACKUP) ? advice(Action.RUN_SCHEDULE, task.schedule(), task.subject()) : Advice.WAIT;
         List<Note> notes = new ArrayList<>();
         if (runs.overdue() || runs.failures() > 0) {
-            Optional<String> cause = obstacle.or(() -> Optional.ofNullable(runs.lastError()).filter(_ -> runs.failures() > 0));
-            notes.add(Note.of("the scheduled %s of %s %s (last success: %s)%s".formatted(kind, task.subject(), runs.overdue() ? "is overdue" : "has failed, and is repeated", Objects.requireNonNullElse(runs.lastSuccess(), "never"), cause.map(it -> ": " + it).orElse("")),
-                    task.is(Schedule.BACKUP) && obstacle.isEmpty() ? List.of(Advice.WAIT, remedy) : List.of(Advice.WAIT)));
+            Optional<String> cause =
+                    obstacle.or(() -> Optional.ofNullable(runs.lastError()).filter(_ -> runs.failures() > 0));
+            notes.add(Note.of(
+                    "the scheduled %s of %s %s (last success: %s)%s"
+                            .formatted(
+                                    kind,
+                                    task.subject(),
+                                    runs.overdue() ? "is overdue" : "has failed, and is repeated",
+                                    Objects.requireNonNullElse(runs.lastSuccess(), "never"),
+                                    cause.map(it -> ": " + it).orElse("")),
+                    task.is(Schedule.BACKUP) && obstacle.isEmpty()
+                            ? List.of(Advice.WAIT, remedy)
+                            : List.of(Advice.WAIT)));
         } else if (obstacle.isPresent()) {
-            notes.add(Advice.WAIT.note("the %s schedule skips %s: %s".formatted(kind, task.subject(), obstacle.get())).asNotice());
+            notes.add(Advice.WAIT
+                    .note("the %s schedule skips %s: %s".formatted(kind, task.subject(), obstacle.get()))
+                    .asNotice());
         }
         Stream.concat(index.runs(task).backups().problems(), verificationError(task).stream())
                 .forEach(it -> notes.add(remedy.note("the %ss of %s: %s".formatted(kind, task.subject(), it))));
         if (task.is(Schedule.BACKUP) && index.isUnverified(task, nowMs)) {
-            notes.add(Advice.WAIT.note("the verification of the backups of %s is overdue; check the repository's storage, or raise --verify-rate or --verify-every with `lockstep backup schedule set`".formatted(task.subject())));
+            notes.add(Advice.WAIT.note(
+                    "the verification of the backups of %s is overdue; check the repository's storage, or raise --verify-rate or --verify-every with `lockstep backup schedule set`"
+                            .formatted(task.subject())));
         }
         return notes;
     }

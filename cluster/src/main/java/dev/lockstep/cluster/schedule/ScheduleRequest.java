@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.schedule;
 
-import java.util.HashMap;
 import dev.lockstep.backup.Retention;
 import dev.lockstep.control.command.Argument;
+import java.util.HashMap;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
@@ -34,9 +34,19 @@ public record ScheduleRequest(
         @Argument("The time zone of `at` and of days, weeks and months, such as `Europe/Berlin`.")
         String zone,
 
-        @Argument("The time of day of a run, as `HH:MM`. The interval must be whole days, or divide a day.") @Nullable String at) {
+        @Argument("The time of day of a run, as `HH:MM`. The interval must be whole days, or divide a day.") @Nullable
+        String at) {
     /// Describes a schedule without a time of day.
-    public ScheduleRequest(@Nullable String volume, @Nullable String guest, long interval, long keepLast, long keepHourly, long keepDaily, long keepWeekly, long keepMonthly, String zone) {
+    public ScheduleRequest(
+            @Nullable String volume,
+            @Nullable String guest,
+            long interval,
+            long keepLast,
+            long keepHourly,
+            long keepDaily,
+            long keepWeekly,
+            long keepMonthly,
+            String zone) {
         this(volume, guest, interval, keepLast, keepHourly, keepDaily, keepWeekly, keepMonthly, zone, null);
     }
 
@@ -50,11 +60,17 @@ public record ScheduleRequest(
                 count(keepLast), count(keepHourly), count(keepDaily), count(keepWeekly), count(keepMonthly));
         Map<String, String> all = new HashMap<>(settings);
         if (at != null) {
-            all.put(Schedule.AT, Cadence.parse(at).orElseThrow(() -> new IllegalArgumentException("--at takes a time of day from 00:00 to 23:59, such as 02:30")).toString());
+            all.put(
+                    Schedule.AT,
+                    Cadence.parse(at)
+                            .orElseThrow(() -> new IllegalArgumentException(
+                                    "--at takes a time of day from 00:00 to 23:59, such as 02:30"))
+                            .toString());
         }
         Schedule schedule = new Schedule(kind, target(), interval, new Schedule.Keep(retention, zone), all);
         if (at != null && schedule.cadence().at() == null) {
-            throw new IllegalArgumentException("with --at, --every must be whole days or divide a day, such as 7d or 6h");
+            throw new IllegalArgumentException(
+                    "with --at, --every must be whole days or divide a day, such as 7d or 6h");
         }
         return schedule;
     }

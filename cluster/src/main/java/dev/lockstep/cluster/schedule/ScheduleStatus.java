@@ -12,7 +12,11 @@ import org.jspecify.annotations.Nullable;
 /// @param warning only in the reply that sets a schedule, if it may prune what an earlier one would have kept
 ///
 /// @hidden
-public record ScheduleStatus(Schedule schedule, List<Runs> runs, List<Note> notes, @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String warning) {
+public record ScheduleStatus(
+        Schedule schedule,
+        List<Runs> runs,
+        List<Note> notes,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String warning) {
     /// The runs on one volume or guest. Times are in the format of RFC 3339, and null for never.
     ///
     /// @param runningOn the host of the run that is under way; null if there is none

@@ -1,15 +1,15 @@
 package dev.lockstep.cluster.schedule;
 
-import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.List;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
 import java.io.IOException;
 import java.time.Instant;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.UnaryOperator;
 
 /// One run of a schedule on a volume or a guest, as its job sees it. Thread-safe.
@@ -34,7 +34,10 @@ public final class ScheduledRun {
 
     /// Returns the schedule with the settings that it has been given since the run began, without I/O.
     public Schedule latestSchedule() {
-        return store.view().catalog().record(ScheduleIndex.key(storedKind(), schedule().target()), Schedule.class).orElse(schedule());
+        return store.view()
+                .catalog()
+                .record(ScheduleIndex.key(storedKind(), schedule().target()), Schedule.class)
+                .orElse(schedule());
     }
 
     /// Returns a volume or a guest, never [Target#ALL].
@@ -55,7 +58,8 @@ public final class ScheduledRun {
                 && claim.requests() == 0
                 && begun.attemptMs() < claim.startMs()
                 && time.toEpochMilli() >= begun.attemptMs()
-                && schedule().cadence().nextMs(time.toEpochMilli()) == schedule().cadence().nextMs(claim.startMs());
+                && schedule().cadence().nextMs(time.toEpochMilli())
+                        == schedule().cadence().nextMs(claim.startMs());
     }
 
     /// Returns the time up to which the retention must keep all backups or snapshots of the subject.
@@ -66,7 +70,10 @@ public final class ScheduledRun {
     /// Returns the time up to which the retention must keep all that a volume had before it joined the guest.
     public Instant formerKeptUntil(String volume) {
         RetentionScope scope = scope();
-        return Instant.ofEpochMilli(scope.isReplaced(subject(), subjectId()) ? Long.MAX_VALUE : scope.formerKeptUntilMs(Target.volume(volume)));
+        return Instant.ofEpochMilli(
+                scope.isReplaced(subject(), subjectId())
+                        ? Long.MAX_VALUE
+                        : scope.formerKeptUntilMs(Target.volume(volume)));
     }
 
     private RetentionScope scope() {

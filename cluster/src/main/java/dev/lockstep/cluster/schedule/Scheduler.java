@@ -1,12 +1,10 @@
 package dev.lockstep.cluster.schedule;
 
-import java.util.stream.Stream;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.runtime.Loop;
@@ -17,7 +15,6 @@ import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -27,6 +24,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -36,7 +34,7 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class Scheduler implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofMillis(500);
-    
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     /// The work of one kind of schedule.
@@ -112,8 +110,8 @@ public final class Scheduler implements AutoCloseable {
             String cause = error;
             CatalogEdit edit = new CatalogEdit();
             claimed(view)
-                    .ifPresent(it ->
-                            edit.put(task.key(), cause == null ? it.succeeded(resultMs, endMs) : it.failed(endMs, cause)));
+                    .ifPresent(it -> edit.put(
+                            task.key(), cause == null ? it.succeeded(resultMs, endMs) : it.failed(endMs, cause)));
             return edit;
         }
     }
@@ -134,8 +132,9 @@ public final class Scheduler implements AutoCloseable {
             String host,
             CatalogStore store,
             Function<ClusterView, List<Definition>> guests,
-            ScheduleIndex.Construction construction, Consumer<ClusterEvent> events) { 
- this.construction = construction;
+            ScheduleIndex.Construction construction,
+            Consumer<ClusterEvent> events) {
+        this.construction = construction;
         this.host = host;
         this.events = events;
         this.store = store;
@@ -155,8 +154,8 @@ public final class Scheduler implements AutoCloseable {
     }
 
     public ScheduleEditor editor() {
- return new ScheduleEditor(store, this::index);
-}
+        return new ScheduleEditor(store, this::index);
+    }
 
     /// Returns the last runs of the volumes and guests that have had a backup and are not getting one, without I/O.
     public List<ScheduledRun> completedBackups(ClusterView view) {
@@ -207,7 +206,7 @@ public final class Scheduler implements AutoCloseable {
                 Feature.BACKUP_CHECKS.require(store.refresh());
             }
             ScheduleIndex index = index(store.refresh());
- List<Assignment> covered = index.tasks().stream()
+            List<Assignment> covered = index.tasks().stream()
                     .filter(it -> it.schedule().kind().equals(kind)
                             && (target.equals(Target.ALL) || it.subject().equals(target)))
                     .toList();
@@ -216,7 +215,10 @@ public final class Scheduler implements AutoCloseable {
                         .formatted(verifies ? Schedule.BACKUP : kind));
             }
             long nowMs = Time.now().toEpochMilli();
-            List<Assignment> tasks = covered.stream().filter(it -> !target.equals(Target.ALL) || index.obstacle(it, nowMs).isEmpty()).toList();
+            List<Assignment> tasks = covered.stream()
+                    .filter(it -> !target.equals(Target.ALL)
+                            || index.obstacle(it, nowMs).isEmpty())
+                    .toList();
             if (tasks.isEmpty()) {
                 throw new IOException(index.obstacle(covered.getFirst(), nowMs).orElseThrow());
             }
@@ -272,7 +274,11 @@ public final class Scheduler implements AutoCloseable {
         if (kind == null
                 || running.containsKey(task.key())
                 || running.values().stream()
-                                .filter(it -> it.task.is(name) && it.task.schedule().location().equals(task.schedule().location()))
+                                .filter(it -> it.task.is(name)
+                                        && it.task
+                                                .schedule()
+                                                .location()
+                                                .equals(task.schedule().location()))
                                 .count()
                         >= kind.parallel()) {
             return false;
@@ -280,8 +286,9 @@ public final class Scheduler implements AutoCloseable {
         // A claim of this host without a run is left from before a restart, or from a lost reply.
         return index.claimant(task)
                 .map(host::equals)
-                .orElseGet(() ->
-                        index.dueMs(task, now) <= now && index.runner(task).equals(Optional.of(host)) && index.obstacle(task, now).isEmpty());
+                .orElseGet(() -> index.dueMs(task, now) <= now
+                        && index.runner(task).equals(Optional.of(host))
+                        && index.obstacle(task, now).isEmpty());
     }
 
     private void begin(String key) throws IOException, InterruptedException {
@@ -325,14 +332,17 @@ public final class Scheduler implements AutoCloseable {
         List<Assignment> tasks = index.tasks();
         Set<String> needed = tasks.stream().map(Assignment::key).collect(Collectors.toSet());
         CatalogEdit edit = new CatalogEdit();
-        Stream.concat(view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
-                .filter(key -> !needed.contains(key)), Deferral.obsoleteKeys(view.catalog(), Time.now().toEpochMilli()))
+        Stream.concat(
+                        view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
+                                .filter(key -> !needed.contains(key)),
+                        Deferral.obsoleteKeys(view.catalog(), Time.now().toEpochMilli()))
                 .limit(CatalogEdit.KEYS_MAX / 2)
                 .forEach(edit::delete);
         tasks.stream()
                 .filter(it -> !it.is(Schedule.VERIFICATION) && index.runs(it).firstMs() == 0)
                 .limit(CatalogEdit.KEYS_MAX / 2)
-                .forEach(it -> edit.put(it.key(), index.runs(it).dueSince(Time.now().toEpochMilli())));
+                .forEach(it ->
+                        edit.put(it.key(), index.runs(it).dueSince(Time.now().toEpochMilli())));
         return edit;
     }
 

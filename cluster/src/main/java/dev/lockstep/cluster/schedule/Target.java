@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.schedule;
 
 import dev.lockstep.cluster.catalog.Catalog;
-import java.util.Optional;
 import dev.lockstep.cluster.catalog.Names;
 import java.util.Locale;
 import java.util.Objects;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// What a schedule applies to.

@@ -105,7 +105,8 @@ public final class ClusterService implements AutoCloseable {
         creation = new VolumeCreation(host);
         stopGate = new StopGate(host);
         shutdown = new ClusterShutdown(host, workers);
-        scheduler = new Scheduler(config.name(), host.store(), guests::definitions, SnapshotService::construction, host.events()::record);
+        scheduler = new Scheduler(
+                config.name(), host.store(), guests::definitions, SnapshotService::construction, host.events()::record);
         SnapshotHost snapshotHost = new SnapshotHost(host, nodes, host.peers());
         snapshots = new SnapshotService(snapshotHost, guests, scheduler);
         backups = new BackupService(

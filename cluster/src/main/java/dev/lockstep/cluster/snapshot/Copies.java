@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.snapshot;
 
-import java.util.Set;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -18,6 +17,7 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.SortedMap;
 import java.util.TreeMap;
 import java.util.function.Predicate;
@@ -66,10 +66,17 @@ public record Copies(ClusterView view, Map<String, HostReport> reports) {
 
     /// Returns the space of a volume's snapshots on the host where they take the most, without those of restores.
     long usedBytes(VolumeRecord volume) {
-        Set<String> exempt = new SnapshotIndex(view.catalog()).of(volume).stream().filter(Snapshot::isOfRestore).map(Snapshot::id).collect(Collectors.toSet());
+        Set<String> exempt = new SnapshotIndex(view.catalog())
+                .of(volume).stream()
+                        .filter(Snapshot::isOfRestore)
+                        .map(Snapshot::id)
+                        .collect(Collectors.toSet());
         return holdings(volume.id()).values().stream()
                 .flatMap(it -> Stream.ofNullable(it.usedBytes()))
-                .mapToLong(used -> used.entrySet().stream().filter(it -> !exempt.contains(it.getKey())).mapToLong(Map.Entry::getValue).sum())
+                .mapToLong(used -> used.entrySet().stream()
+                        .filter(it -> !exempt.contains(it.getKey()))
+                        .mapToLong(Map.Entry::getValue)
+                        .sum())
                 .max()
                 .orElse(0);
     }

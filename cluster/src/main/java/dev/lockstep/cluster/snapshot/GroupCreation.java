@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.snapshot;
 
-import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -13,6 +12,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.Libvirt;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
 import java.io.IOException;
@@ -85,10 +85,12 @@ record GroupCreation(
         try {
             return take();
         } catch (FreezeException e) {
-            if (owner == Snapshot.Owner.USER || Feature.UNFROZEN_RUNS.obstacle(host.store().view()).isPresent()) {
+            if (owner == Snapshot.Owner.USER
+                    || Feature.UNFROZEN_RUNS.obstacle(host.store().view()).isPresent()) {
                 throw e;
             }
-            SnapshotGroup unfrozen = new GroupCreation(host, cleaner, volumeNames, name, owner, guest, () -> null).take();
+            SnapshotGroup unfrozen =
+                    new GroupCreation(host, cleaner, volumeNames, name, owner, guest, () -> null).take();
             return new SnapshotGroup(unfrozen.volumes(), guest, Loop.describe(e));
         }
     }

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.snapshot;
 
-import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
@@ -88,7 +88,10 @@ record SnapshotCommands(SnapshotHost host, SnapshotService snapshots, Reverts re
         Map<String, String> settings = request.quiesce() ? Map.of(Schedule.QUIESCE, "true") : Map.of();
         Schedule schedule = request.schedule().toSchedule(Schedule.SNAPSHOT, settings);
         Catalog catalog = host.store().refresh().catalog();
-        boolean hasEarlier = new SnapshotIndex(catalog).all().stream().anyMatch(it -> it.owner() == Snapshot.Owner.SCHEDULE && schedule.target().includes(catalog, it.volume()));
+        boolean hasEarlier = new SnapshotIndex(catalog)
+                .all().stream()
+                        .anyMatch(it -> it.owner() == Snapshot.Owner.SCHEDULE
+                                && schedule.target().includes(catalog, it.volume()));
         return scheduler.editor().put(schedule, hasEarlier);
     }
 

@@ -13,7 +13,9 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public record SnapshotGroup(
-        List<Snapshot> volumes, @Nullable Definition guest, @Nullable String freezeError) {
+        List<Snapshot> volumes,
+        @Nullable Definition guest,
+        @Nullable String freezeError) {
     public SnapshotGroup {
         volumes = List.copyOf(volumes);
     }

@@ -39,7 +39,9 @@ public record SnapshotLimits(long count, long spaceBytes) {
     /// Returns the snapshots that count, oldest first.
     static List<Snapshot> counted(Catalog catalog, VolumeRecord volume) {
         return new SnapshotIndex(catalog)
-                .of(volume).stream().filter(it -> appliesTo(it.owner()) && !it.isOfRestore()).toList();
+                .of(volume).stream()
+                        .filter(it -> appliesTo(it.owner()) && !it.isOfRestore())
+                        .toList();
     }
 
     /// Describes the limit that a volume has reached; empty if there is none.

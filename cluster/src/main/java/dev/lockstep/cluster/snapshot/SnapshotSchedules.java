@@ -39,7 +39,9 @@ record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implement
             }
             SnapshotGroup group =
                     snapshots.create(run.schedule(), run.subject(), NAME.format(Time.now()), Snapshot.Owner.SCHEDULE);
-            String warning = group.freezeError() == null ? null : "%s is only crash-consistent: %s".formatted(group.name(), group.freezeError());
+            String warning = group.freezeError() == null
+                    ? null
+                    : "%s is only crash-consistent: %s".formatted(group.name(), group.freezeError());
             run.update(it -> it.withWarning(warning, 0));
             return Time.now();
         } finally {
@@ -52,8 +54,8 @@ record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implement
     private void prune(ScheduledRun run) throws IOException, InterruptedException {
         ClusterView view = host.store().refresh();
         List<List<Snapshot>> expired = new ArrayList<>(scheduled(view, run));
- Instant keptUntil = run.keptUntil();
- expired.removeIf(it -> !it.getFirst().time().isAfter(keptUntil));
+        Instant keptUntil = run.keptUntil();
+        expired.removeIf(it -> !it.getFirst().time().isAfter(keptUntil));
         expired.removeAll(
                 run.schedule().keep().select(expired, it -> it.getFirst().time()));
         expired.addAll(displaced(view, run));
@@ -98,15 +100,18 @@ record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implement
     private static List<List<Snapshot>> displaced(ClusterView view, ScheduledRun run) {
         List<List<Snapshot>> displaced = new ArrayList<>();
         for (VolumeRecord volume : view.catalog().volumes().values()) {
-            if (run.schedule().target().equals(Target.ALL) && view.catalog().guestOf(volume.name()).map(Target::guest).equals(Optional.of(run.subject()))) {
+            if (run.schedule().target().equals(Target.ALL)
+                    && view.catalog().guestOf(volume.name()).map(Target::guest).equals(Optional.of(run.subject()))) {
                 Instant keptUntil = run.formerKeptUntil(volume.name());
- List<Snapshot> series = new SnapshotIndex(view.catalog())
+                List<Snapshot> series = new SnapshotIndex(view.catalog())
                         .of(volume).stream()
                                 .filter(it -> it.owner() == Snapshot.Owner.SCHEDULE)
                                 .toList();
                 List<Snapshot> kept = run.schedule().keep().select(series, Snapshot::time);
                 series.stream()
-                        .filter(it -> it.guest() == null && !kept.contains(it) && it.time().isAfter(keptUntil))
+                        .filter(it -> it.guest() == null
+                                && !kept.contains(it)
+                                && it.time().isAfter(keptUntil))
                         .forEach(it -> displaced.add(List.of(it)));
             }
         }

@@ -91,7 +91,9 @@ public final class SnapshotService implements AutoCloseable {
             return Optional.of("restored");
         }
         // One complete replica is enough, so that a lost host does not suspend the backups.
-        return Clone.of(view.catalog(), volume).filter(it -> it.filling().containsAll(volume.hosts())).map(_ -> "cloned");
+        return Clone.of(view.catalog(), volume)
+                .filter(it -> it.filling().containsAll(volume.hosts()))
+                .map(_ -> "cloned");
     }
 
     private Optional<String> reservation(Catalog catalog, String name) {
@@ -242,12 +244,13 @@ public final class SnapshotService implements AutoCloseable {
                         request.owner(),
                         definition,
                         () -> {
-        if (request.quiesce() && !runsHere && !status.isStopped()) {
-            throw new IOException("the guest is %s on %s, and cannot be frozen; try again, or omit --quiesce"
-                    .formatted(status.state(), status.host()));
-        }
-return request.quiesce() && runsHere ? guests.freeze(definition) : null;
-})
+                            if (request.quiesce() && !runsHere && !status.isStopped()) {
+                                throw new IOException(
+                                        "the guest is %s on %s, and cannot be frozen; try again, or omit --quiesce"
+                                                .formatted(status.state(), status.host()));
+                            }
+                            return request.quiesce() && runsHere ? guests.freeze(definition) : null;
+                        })
                 .run();
     }
 

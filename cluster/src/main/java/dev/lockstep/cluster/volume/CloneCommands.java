@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.schedule.Deferral;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeCalls.CloneGuest;
 import dev.lockstep.cluster.VolumeCalls.CloneVolume;
@@ -14,6 +13,7 @@ import dev.lockstep.cluster.guest.GuestDefinitions;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.schedule.Deferral;
 import dev.lockstep.cluster.snapshot.Copies;
 import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotGroup;
@@ -98,7 +98,7 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                 }
             }
             ClusterView _ = host.store().update(latest -> Deferral.begin(latest.catalog(), ids.keySet(), false));
- for (Map.Entry<String, String> volume : ids.entrySet()) {
+            for (Map.Entry<String, String> volume : ids.entrySet()) {
                 creation.end(volume.getKey(), volume.getValue());
             }
             guests.add(xml, false, original.restartAfterSeconds());

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.schedule;
 
-import java.util.function.Function;
-import dev.lockstep.cluster.catalog.HostVersion;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -11,6 +9,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
@@ -19,6 +18,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Function;
 import org.junit.jupiter.api.Test;
 
 class ScheduleIndexTest {
@@ -45,7 +45,8 @@ class ScheduleIndexTest {
         List.of(online).forEach(host -> leases.put(host, new Presence(1, null, Set.of(), 0)));
         return new ScheduleIndex(
                 new ClusterView(Catalog.EMPTY.with(edit), leases, Map.of(), Map.of(), null),
-                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)), (_, _) -> Optional.empty());
+                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)),
+                (_, _) -> Optional.empty());
     }
 
     private static RunRecord claimed(long startMs) {
@@ -78,8 +79,16 @@ class ScheduleIndexTest {
 
     @Test
     void runs_do_not_drift_and_a_clock_that_was_ahead_does_not_suspend_them() {
-        assertEquals(6 * HOUR_MS, claimed(1).succeeded(5 * HOUR_MS + 7, 5 * HOUR_MS + 7).dueMs(schedule(Target.ALL).cadence(), 5 * HOUR_MS + 9));
-        assertEquals(HOUR_MS, claimed(1).succeeded(900 * HOUR_MS, 900 * HOUR_MS).dueMs(schedule(Target.ALL).cadence(), HOUR_MS));
+        assertEquals(
+                6 * HOUR_MS,
+                claimed(1)
+                        .succeeded(5 * HOUR_MS + 7, 5 * HOUR_MS + 7)
+                        .dueMs(schedule(Target.ALL).cadence(), 5 * HOUR_MS + 9));
+        assertEquals(
+                HOUR_MS,
+                claimed(1)
+                        .succeeded(900 * HOUR_MS, 900 * HOUR_MS)
+                        .dueMs(schedule(Target.ALL).cadence(), HOUR_MS));
     }
 
     @Test
@@ -104,7 +113,8 @@ class ScheduleIndexTest {
         RunRecord earlier = claimed(HOUR_MS).succeeded(HOUR_MS, HOUR_MS);
         edit.put(task.key(), earlier).put(task.verification().key(), earlier);
         assertEquals(Long.MAX_VALUE, index().dueMs(task.verification(), 2 * HOUR_MS));
-        for (RunRecord ended : List.of(earlier.succeeded(2 * HOUR_MS, 2 * HOUR_MS), earlier.failed(2 * HOUR_MS, "full"))) {
+        for (RunRecord ended :
+                List.of(earlier.succeeded(2 * HOUR_MS, 2 * HOUR_MS), earlier.failed(2 * HOUR_MS, "full"))) {
             edit.put(task.key(), ended);
             assertEquals(2 * HOUR_MS, index().dueMs(task.verification(), 4 * HOUR_MS));
         }
@@ -113,7 +123,8 @@ class ScheduleIndexTest {
     @Test
     void a_slow_verification_leaves_one_run_to_prune_and_one_that_never_ends_is_reported() {
         Target data = Target.volume("data");
-        Schedule backups = new Schedule(Schedule.BACKUP, data, 3600, schedule(data).keep(), Map.of(Schedule.VERIFY_EVERY, "3600"));
+        Schedule backups =
+                new Schedule(Schedule.BACKUP, data, 3600, schedule(data).keep(), Map.of(Schedule.VERIFY_EVERY, "3600"));
         edit.put(ScheduleIndex.key(Schedule.BACKUP, data), backups);
         ScheduleIndex.Assignment task = index().tasks(backups).getFirst();
         RunRecord unpruned = claimed(1).withHealth(BackupHealth.UNKNOWN.withWarning(null, 2));
@@ -143,7 +154,9 @@ class ScheduleIndexTest {
         assertEquals(Long.MAX_VALUE, scope.apply(shorter).formerKeptUntilMs(disk), "a volume joins");
         assertEquals(Long.MAX_VALUE, scope.apply(all).keptUntilMs(guest, runs), "a run is under way");
         assertEquals(7, scope.apply(all).keptUntilMs(Target.guest("renamed"), runs));
-        assertEquals(7, scope.apply(all).keptUntilMs(guest, RunRecord.never("namesake").dueSince(7)));
+        assertEquals(
+                7,
+                scope.apply(all).keptUntilMs(guest, RunRecord.never("namesake").dueSince(7)));
     }
 
     private void assertNote(String text, Schedule schedule, long nowMs) {

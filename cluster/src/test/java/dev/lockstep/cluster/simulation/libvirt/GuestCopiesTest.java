@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
-import dev.lockstep.cluster.backup.SourceIds;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.VM;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.assertRejected;
 import static dev.lockstep.cluster.simulation.libvirt.GuestSite.await;
@@ -19,6 +18,7 @@ import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.backup.BackupCalls;
 import dev.lockstep.cluster.backup.ClusterRestore;
 import dev.lockstep.cluster.backup.Destination;
+import dev.lockstep.cluster.backup.SourceIds;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestCalls;
@@ -319,13 +319,22 @@ class GuestCopiesTest {
     void a_schedule_that_cannot_freeze_takes_a_labelled_copy_and_warns() throws IOException {
         GuestSite.run(site -> {
             ScheduleRequest request = new ScheduleRequest(null, VM, 20, 99, 0, 0, 0, 0, "UTC");
-            String destination = RecordJson.text(new Destination(site.site.shared().toString(), null, null));
+            String destination =
+                    RecordJson.text(new Destination(site.site.shared().toString(), null, null));
             // The agent rejects a second freeze.
             site.guest(VM).instance().freeze(Duration.ofSeconds(10));
-            assertRejected("has been disabled", () -> site.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@manual"), true, true, false)));
-            site.call(BackupCalls.SCHEDULE, new BackupCalls.SetSchedule(request, destination, false, true, 0L, null, false));
+            assertRejected(
+                    "has been disabled",
+                    () -> site.call(
+                            SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@manual"), true, true, false)));
+            site.call(
+                    BackupCalls.SCHEDULE,
+                    new BackupCalls.SetSchedule(request, destination, false, true, 0L, null, false));
             site.call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request, true));
-            await(() -> site.ask(ClusterClient::status).attention().stream().filter(it -> it.contains("is only crash-consistent")).count() == 2);
+            await(() -> site.ask(ClusterClient::status).attention().stream()
+                            .filter(it -> it.contains("is only crash-consistent"))
+                            .count()
+                    == 2);
             assertTrue(SourceIds.hasFailedFreeze(backups(site).getFirst()));
             assertTrue(snapshots(site).stream().noneMatch(Snapshot::quiesced));
 
@@ -334,7 +343,12 @@ class GuestCopiesTest {
             try (Repository repository = open(site)) {
                 Manifest.Backup last = repository.manifest().backups().getLast();
                 assertFalse(SourceIds.hasFailedFreeze(last));
-                assertEquals(last.id(), repository.manifest().chain(last.disks().getFirst().file()).size());
+                assertEquals(
+                        last.id(),
+                        repository
+                                .manifest()
+                                .chain(last.disks().getFirst().file())
+                                .size());
             }
         });
     }
@@ -344,13 +358,28 @@ class GuestCopiesTest {
         GuestSite.run(site -> {
             snapshotAndChange(site);
             schedule(site, 86_400);
-            site.call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"), false));
+            site.call(
+                    SnapshotCalls.SCHEDULE,
+                    new SnapshotCalls.SetSchedule(
+                            new ScheduleRequest(null, null, 86_400, 9, 0, 0, 0, 0, "UTC"), false));
             site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("clone", REVERT.name()));
-            try (Repository repository = open(site); ClusterClient client = site.charlie.client()) {
-                new ClusterRestore(client, site.charlie.network(), repository, backups(site).getLast(), false, _ -> {}).guest("copy");
+            try (Repository repository = open(site);
+                    ClusterClient client = site.charlie.client()) {
+                new ClusterRestore(
+                                client,
+                                site.charlie.network(),
+                                repository,
+                                backups(site).getLast(),
+                                false,
+                                _ -> {})
+                        .guest("copy");
             }
-            await(() -> site.ask(ClusterClient::status).schedules().stream().flatMap(it -> it.runs().stream()).allMatch(it -> it.lastSuccess() != null));
-            assertEquals(List.of(), snapshots(site).stream().filter(it -> it.guest() == null).toList());
+            await(() -> site.ask(ClusterClient::status).schedules().stream()
+                    .flatMap(it -> it.runs().stream())
+                    .allMatch(it -> it.lastSuccess() != null));
+            assertEquals(
+                    List.of(),
+                    snapshots(site).stream().filter(it -> it.guest() == null).toList());
             await(() -> site.charlie.catalog().entries("schedule-deferrals/").isEmpty());
         });
     }

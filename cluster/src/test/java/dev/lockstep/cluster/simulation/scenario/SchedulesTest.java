@@ -1,30 +1,5 @@
 package dev.lockstep.cluster.simulation.scenario;
 
-import dev.lockstep.cluster.ClusterClient;
-import java.time.temporal.ChronoUnit;
-import java.time.Instant;
-import java.time.LocalTime;
-import java.time.ZoneId;
-import dev.lockstep.block.BlockDevice;
-import java.util.List;
-import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.snapshot.SnapshotStatus;
-import dev.lockstep.cluster.backup.BackupCalls;
-import dev.lockstep.cluster.backup.Destination;
-import java.time.Duration;
-import java.io.IOException;
-import org.jspecify.annotations.Nullable;
-import dev.lockstep.cluster.catalog.RecordJson;
-import dev.lockstep.backup.Repository;
-import dev.lockstep.cluster.schedule.Schedule;
-import dev.lockstep.cluster.schedule.ScheduleCalls;
-import dev.lockstep.cluster.schedule.ScheduleRequest;
-import dev.lockstep.cluster.schedule.ScheduleStatus;
-import dev.lockstep.block.Slow;
-import dev.lockstep.cluster.snapshot.Snapshot;
-import dev.lockstep.cluster.schedule.Target;
-import org.junit.jupiter.api.Test;
-import dev.lockstep.cluster.runtime.Time;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
@@ -34,8 +9,33 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.backup.Repository;
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.backup.BackupCalls;
+import dev.lockstep.cluster.backup.Destination;
+import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.schedule.Schedule;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
+import dev.lockstep.cluster.schedule.ScheduleRequest;
+import dev.lockstep.cluster.schedule.ScheduleStatus;
+import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.SimulatedFileServer.Condition;
 import dev.lockstep.cluster.simulation.scenario.BackupsTest.Backups;
+import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
+import java.time.LocalTime;
+import java.time.ZoneId;
+import java.time.temporal.ChronoUnit;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+import org.junit.jupiter.api.Test;
 
 /// Schedules that change, and repositories that hang or are slow.
 @Slow
@@ -50,8 +50,13 @@ class SchedulesTest {
         return RecordJson.text(new Destination(backups.directory().toString(), null, null));
     }
 
-    private static ScheduleStatus set(Backups backups, ScheduleRequest request, long verifySeconds) throws IOException, InterruptedException {
-        return backups.client().call(BackupCalls.SCHEDULE, new BackupCalls.SetSchedule(request, destination(backups), false, false, verifySeconds, null, false));
+    private static ScheduleStatus set(Backups backups, ScheduleRequest request, long verifySeconds)
+            throws IOException, InterruptedException {
+        return backups.client()
+                .call(
+                        BackupCalls.SCHEDULE,
+                        new BackupCalls.SetSchedule(
+                                request, destination(backups), false, false, verifySeconds, null, false));
     }
 
     private static void setServer(Backups backups, Condition condition) {
@@ -62,7 +67,9 @@ class SchedulesTest {
     private static void hangDuringRun(Backups backups) throws IOException, InterruptedException {
         setServer(backups, Condition.SLOW);
         var _ = backups.client().call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, VOLUME, null, true));
-        var _ = await(() -> backups.snapshots(Snapshot.Owner.BACKUP), it -> it.toString().contains("a backup on"));
+        var _ = await(
+                () -> backups.snapshots(Snapshot.Owner.BACKUP),
+                it -> it.toString().contains("a backup on"));
         setServer(backups, Condition.HUNG);
     }
 
@@ -72,7 +79,8 @@ class SchedulesTest {
             var _ = backups.set(3, 0, false);
             hangDuringRun(backups);
             backups.cluster().awaitAttention("bravo", "first does not respond");
-            Backups spare = new Backups(backups.cluster(), backups.client(), backups.directory().resolveSibling("spare"));
+            Backups spare = new Backups(
+                    backups.cluster(), backups.client(), backups.directory().resolveSibling("spare"));
             var _ = spare.set(3, 0, false);
             spare.awaitHealthy();
             assertEquals(1, spare.snapshots(Snapshot.Owner.BACKUP).size());
@@ -107,7 +115,8 @@ class SchedulesTest {
     void a_reader_that_keeps_runs_from_pruning_is_reported() throws IOException {
         BackupsTest.run(backups -> {
             var _ = backups.set(1, 0, false);
-            try (Repository _ = Repository.open(Destination.of(backups.root(), Target.volume(VOLUME)), Repository.Access.READ, null)) {
+            try (Repository _ = Repository.open(
+                    Destination.of(backups.root(), Target.volume(VOLUME)), Repository.Access.READ, null)) {
                 for (int run = 0; run < 3; run++) {
                     backups.awaitHealthy();
                     backups.backUp(true);
@@ -119,12 +128,15 @@ class SchedulesTest {
         });
     }
 
-    private static ScheduleStatus setSnapshots(Backups backups, ScheduleRequest request) throws IOException, InterruptedException {
+    private static ScheduleStatus setSnapshots(Backups backups, ScheduleRequest request)
+            throws IOException, InterruptedException {
         return backups.client().call(SnapshotCalls.SCHEDULE, new SnapshotCalls.SetSchedule(request, false));
     }
 
     private static List<String> scheduled(Backups backups) throws IOException, InterruptedException {
-        return backups.snapshots(Snapshot.Owner.SCHEDULE).stream().map(SnapshotStatus::name).toList();
+        return backups.snapshots(Snapshot.Owner.SCHEDULE).stream()
+                .map(SnapshotStatus::name)
+                .toList();
     }
 
     @Test
@@ -135,14 +147,16 @@ class SchedulesTest {
             assertNull(backups.set(10, 0, false).warning());
             assertNotNull(backups.set(9, 0, false).warning());
             var _ = set(backups, request(null, YEAR_SECONDS, 1), 0);
-            var _ = backups.client().call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, VOLUME, null));
+            var _ = backups.client()
+                    .call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, VOLUME, null));
             backups.backUp(true);
             backups.backUp(true);
             assertEquals(List.of(1, 2, 4), backups.ids());
 
             assertNotNull(set(backups, request(null, YEAR_SECONDS - 1, 1), 0).warning());
             assertNotNull(set(backups, request(VOLUME, YEAR_SECONDS, 2), 0).warning());
-            var _ = backups.client().call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, null));
+            var _ = backups.client()
+                    .call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.BACKUP, null, null));
             backups.backUp(true);
             assertEquals(List.of(4, 5), backups.ids());
         });
@@ -153,11 +167,13 @@ class SchedulesTest {
         BackupsTest.run(backups -> {
             assertNull(setSnapshots(backups, request(VOLUME, 5, 99)).warning());
             var _ = await(() -> scheduled(backups), it -> it.size() == 3);
-            var _ = backups.client().call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.SNAPSHOT, VOLUME, null));
+            var _ = backups.client()
+                    .call(ScheduleCalls.REMOVE, new ScheduleCalls.Selection(Schedule.SNAPSHOT, VOLUME, null));
             List<String> kept = scheduled(backups);
             var _ = setSnapshots(backups, request(null, 5, 1));
             Time.sleep(Duration.ofSeconds(20));
-            assertTrue(await(() -> scheduled(backups), it -> it.size() == kept.size() + 1).containsAll(kept));
+            assertTrue(await(() -> scheduled(backups), it -> it.size() == kept.size() + 1)
+                    .containsAll(kept));
             assertNotNull(setSnapshots(backups, request(VOLUME, 5, 1)).warning());
             var _ = await(() -> scheduled(backups), it -> it.size() == 1);
         });
@@ -171,10 +187,12 @@ class SchedulesTest {
             try (BlockDevice disk = backups.cluster().open("alpha")) {
                 VolumeSite.write(disk, 7);
             }
-            long restoreBytes = backups.snapshots(Snapshot.Owner.USER).getFirst().usedBytes();
+            long restoreBytes =
+                    backups.snapshots(Snapshot.Owner.USER).getFirst().usedBytes();
             assertTrue(restoreBytes > 0);
             long others = backups.snapshots(Snapshot.Owner.BACKUP).getFirst().usedBytes();
-            var _ = backups.client().call(SnapshotCalls.LIMIT, new SnapshotCalls.Limit(VOLUME, 1L, others + restoreBytes));
+            var _ = backups.client()
+                    .call(SnapshotCalls.LIMIT, new SnapshotCalls.Limit(VOLUME, 1L, others + restoreBytes));
             var _ = setSnapshots(backups, request(VOLUME, YEAR_SECONDS, 1));
             var _ = await(() -> scheduled(backups), it -> it.size() == 1);
         });
@@ -193,8 +211,14 @@ class SchedulesTest {
             String at = LocalTime.ofInstant(due, ZoneId.of("Asia/Kathmandu")).toString();
             ScheduleRequest daily = new ScheduleRequest(VOLUME, null, 86_400, 9, 0, 0, 0, 0, "Asia/Kathmandu", at);
             long start = Time.nanos();
-            var _ = backups.client().call(BackupCalls.SCHEDULE, new BackupCalls.SetSchedule(daily, destination(backups), false, false, 0L, null, false, 1 << 20));
-            assertEquals(due.toString(), await(backups::runs, it -> it.lastSuccess() != null).next());
+            var _ = backups.client()
+                    .call(
+                            BackupCalls.SCHEDULE,
+                            new BackupCalls.SetSchedule(
+                                    daily, destination(backups), false, false, 0L, null, false, 1 << 20));
+            assertEquals(
+                    due.toString(),
+                    await(backups::runs, it -> it.lastSuccess() != null).next());
             assertTrue(Time.since(start).toSeconds() >= 6, "8 MiB, on the simulation's clock");
             var _ = await(backups::runs, it -> due.toString().equals(it.lastSuccess()));
         });
@@ -207,8 +231,11 @@ class SchedulesTest {
             var _ = setSnapshots(backups, request(null, 20, 1));
             var _ = backups.set(1, 0, false);
             var _ = set(backups, request(null, YEAR_SECONDS, 1), 0);
-            var _ = client.create("half", VolumeSite.VOLUME_BYTES, 2, _ -> client.deferSchedules(List.of("half"), true));
-            assertEquals(List.of(Target.volume(VOLUME)), List.of(client.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, null, null, false))));
+            var _ = client.create(
+                    "half", VolumeSite.VOLUME_BYTES, 2, _ -> client.deferSchedules(List.of("half"), true));
+            assertEquals(
+                    List.of(Target.volume(VOLUME)),
+                    List.of(client.call(ScheduleCalls.RUN, new ScheduleCalls.Run(Schedule.BACKUP, null, null, false))));
             backups.awaitHealthy();
             assertTrue(client.status().problems().toString().contains("skips the volume 'half'"));
             backups.cluster().awaitAttention("bravo", "is overdue (last success: never): half has not joined");
@@ -221,7 +248,8 @@ class SchedulesTest {
     @Test
     void a_schedule_waits_for_a_restore_without_failing() throws IOException {
         BackupsTest.run(backups -> {
-            var _ = backups.client().call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@old"), false, false, true));
+            var _ = backups.client()
+                    .call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@old"), false, false, true));
             var _ = setSnapshots(backups, request(VOLUME, 5, 1));
             Time.sleep(Duration.ofSeconds(10));
             var _ = backups.client().call(SnapshotCalls.DELETE, new SnapshotCalls.Delete("vm1@old", false));
