@@ -116,7 +116,7 @@ public final class ClusterRestore {
         }
         verify(overwritten(parts));
         MediaRestore media = restoreMedia();
-writer.expectGuest(parts);
+        writer.expectGuest(parts);
         write(parts, existing.isPresent() ? name : null, () -> {
             Path socket = socket(names.values().iterator().next());
             String xml = GuestDefinitions.copy(

@@ -48,7 +48,7 @@ final class RestoreWriter {
 
     private final Map<String, Delta> deltas = new HashMap<>();
     private boolean hasOverwritten;
-private List<String> guestVolumes = List.of();
+    private List<String> guestVolumes = List.of();
 
     RestoreWriter(Network network, Repository repository, SettingsRestore settings) {
         this.network = network;
@@ -139,7 +139,7 @@ private List<String> guestVolumes = List.of();
                 parts.stream().filter(it -> it.existing() == null).findFirst().orElse(null);
         if (fresh == null) {
             overwrite(parts);
-client.deferSchedules(guestVolumes, false);
+            client.deferSchedules(guestVolumes, false);
             return;
         }
         String _ = create(

@@ -202,7 +202,8 @@ public final class GuestImport {
         }
         if (next.tpmVersion().isPresent() && next.tpmVolume().isEmpty()) {
             // The service fills it.
-            next.setTpmVolume(note(createVolume(new Demand(freeName("tpm"), 0, FirmwareVolumes.TPM_VOLUME_BYTES, replicas), _ -> {})));
+            next.setTpmVolume(note(
+                    createVolume(new Demand(freeName("tpm"), 0, FirmwareVolumes.TPM_VOLUME_BYTES, replicas), _ -> {})));
         }
         if (vhostUser) {
             next.useVhostUser();
@@ -303,7 +304,8 @@ public final class GuestImport {
     }
 
     /// Creates a volume that schedules skip until it belongs to the guest.
-    private VolumeStatus createVolume(Demand volume, ClusterClient.Importer content) throws IOException, InterruptedException {
+    private VolumeStatus createVolume(Demand volume, ClusterClient.Importer content)
+            throws IOException, InterruptedException {
         return client.create(volume, null, export -> {
             client.deferSchedules(List.of(volume.name()), true);
             content.write(export);
