@@ -1,5 +1,7 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.Zeroes;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Simulation;
 import dev.lockstep.block.WriteFlag;
@@ -27,6 +29,12 @@ import org.jspecify.annotations.Nullable;
 final class DirectoryStorage implements Storage {
     /// With less free space than this, a failed commit is attributed to a full file system.
     private static final long FULL_BYTES = 1 << 20;
+
+    private static final int CLUSTER_BYTES = ImageLayout.CLUSTER_BYTES;
+    private static final int PAGE_BYTES = 4096;
+
+    /// Only this much of an image gets holes. Further ones would fragment it and save little.
+    private static final long SPARSE_BYTES = 16 << 20;
 
     private final Path directory;
     private final RepositoryFiles files;
@@ -67,6 +75,27 @@ final class DirectoryStorage implements Storage {
         try (InputStream json = Files.newInputStream(file)) {
             return Manifest.read(json, file.toString());
         }
+    }
+
+    @Override
+    public void verifyManifest() throws IOException {
+        try (BlockDevice file = openFile(path(Manifest.FILE))) {
+            ByteBuffer cached = ByteBuffer.allocate(Math.toIntExact(file.size()));
+            ByteBuffer stored = ByteBuffer.allocate(cached.capacity());
+            file.read(0, cached);
+            PageCache.bypassing(() -> file.read(0, stored));
+            if (!cached.flip().equals(stored.flip())) {
+                throw new IOException(
+                        "%s is damaged on its drive, and intact only in this host's memory. Take a backup on this host now, which rewrites it, and check the drive"
+                                .formatted(path(Manifest.FILE)));
+            }
+        }
+    }
+
+    @Override
+    public long freeBytes() {
+        // Some FUSE file systems report no size.
+        return directory.toFile().getTotalSpace() == 0 ? Long.MAX_VALUE : directory.toFile().getUsableSpace();
     }
 
     @Override
@@ -148,7 +177,7 @@ final class DirectoryStorage implements Storage {
             @Override
             public void write(long offset, ByteBuffer chunk) throws IOException {
                 gate.grow(offset + chunk.remaining());
-                gate.write(offset, chunk, WriteFlag.NONE);
+                writeSparse(gate, offset, chunk);
             }
 
             @Override
@@ -166,6 +195,24 @@ final class DirectoryStorage implements Storage {
                 device.close();
             }
         };
+    }
+
+    /// Writes to a new file, and leaves a hole where at least the second half of a cluster is zero. Unused table entries
+    /// and key slots would otherwise outweigh the data of a small increment.
+    private static void writeSparse(Gate file, long offset, ByteBuffer source) throws IOException {
+        ByteBuffer chunk = source.slice();
+        int start = 0;
+        for (int end = CLUSTER_BYTES; end <= chunk.limit() && offset < SPARSE_BYTES; end += CLUSTER_BYTES) {
+            int used = end;
+            while (used > end - CLUSTER_BYTES && Zeroes.fill(chunk, used - PAGE_BYTES, PAGE_BYTES)) {
+                used -= PAGE_BYTES;
+            }
+            if (end - used >= CLUSTER_BYTES / 2) {
+                file.write(offset + start, chunk.slice(start, used - start), WriteFlag.NONE);
+                start = end;
+            }
+        }
+        file.write(offset + start, chunk.position(start), WriteFlag.NONE);
     }
 
     @Override

@@ -34,6 +34,9 @@ import org.jspecify.annotations.Nullable;
 /// on both when its background copy passes a cluster that a guest's write has just saved: it reads that cluster from
 /// the target and writes it back.
 final class ImageWriter implements BlockDevice {
+    /// The space of an encrypted image's LUKS header.
+    static final int LUKS_BYTES = (int) ImageLayout.GEOMETRY.clusterEnd(LuksVolume.OVERHEAD_BYTES);
+
     private static final int CLUSTER_BYTES = ImageLayout.CLUSTER_BYTES;
     private static final int STEP_CLUSTERS = Checksum.CHUNK_BYTES / CLUSTER_BYTES;
     private static final int PARTIAL_CLUSTERS_MAX = 1024;
@@ -62,7 +65,7 @@ final class ImageWriter implements BlockDevice {
         this.resources = resources;
         stored = new ClusterBitmap(ImageLayout.GEOMETRY.clusters(image.sizeBytes()));
         file = resources.add(new ChunkAssembler(upload, ImageLayout.bytesMax(image.sizeBytes())));
-        int luksBytes = key == null ? 0 : (int) ImageLayout.GEOMETRY.clusterEnd(LuksVolume.OVERHEAD_BYTES);
+        int luksBytes = key == null ? 0 : LUKS_BYTES;
         layout = resources.add(new ImageLayout(file, image.sizeBytes(), CLUSTER_BYTES + luksBytes));
         cipher = key == null ? null : writeLuksHeader(key, luksBytes);
     }

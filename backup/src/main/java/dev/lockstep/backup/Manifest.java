@@ -1,5 +1,6 @@
 package dev.lockstep.backup;
 
+import java.util.function.UnaryOperator;
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import com.fasterxml.jackson.core.JacksonException;
@@ -87,6 +88,14 @@ public record Manifest(
 
         public Backup withPinned(boolean wanted) {
             return new Backup(id, time, wanted, disks, sourceId, attachments);
+        }
+
+        /// Returns this backup with other names for its disks' images.
+        Backup withFiles(UnaryOperator<String> newName) {
+            List<Disk> renamed = disks.stream()
+                    .map(it -> new Disk(it.name(), it.sizeBytes(), newName.apply(it.file()), it.bitmaps(), it.history(), it.source(), it.lost()))
+                    .toList();
+            return new Backup(id, time, pinned, renamed, sourceId, attachments);
         }
 
         /// Returns the images of the disks and of the attachments, without their backing files.

@@ -1,5 +1,8 @@
 package dev.lockstep.backup;
 
+import java.util.LinkedHashSet;
+import java.util.SequencedSet;
+import java.util.Collections;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Selection;
@@ -19,11 +22,12 @@ import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
-/// Removes backups, and merges their images into those of the backups that depend on them. Used once.
+/// Removes backups, at a cost that depends on what has changed. Used once.
 ///
-/// The kept backups are verified before anything is removed. A backup stays listed until removing it frees an image.
-/// An image is never changed in place: a merge writes a new file, which then replaces the old one. On S3
-/// nothing is merged, so a backup stays for as long as a kept one builds on it.
+/// Before a backup is removed, the images that its kept successor does not share with it are verified. So the successor
+/// can be restored if the removed backup could. Images on which a kept backup builds stay until the [MergePlanner]
+/// merges them. If a merge is due but does not happen, its backups stay listed, which makes it due in the next prune.
+///
 /// @hidden
 public final class Pruner {
     /// The rules for keeping backups.
@@ -31,25 +35,37 @@ public final class Pruner {
         /// Returns the backups to keep, counting only the disks that the predicate accepts.
         List<Manifest.Backup> select(Manifest manifest, Predicate<Manifest.Disk> counted);
 
-        /// Throws if the backups that were not selected must not be removed. It is called only if there are any.
+        /// Throws if the backups that were not selected must not be removed. It is called at least when one of them has
+        /// no successor in this repository.
         default void confirm(List<Manifest.Backup> selected) throws IOException, InterruptedException {
             if (selected.isEmpty()) {
                 throw new IOException("this would remove every backup; to do that, delete the repository");
             }
         }
+
+        /// Returns whether a backup is known to be damaged, so that it need not be read and must not be merged.
+        default boolean isDamaged(Manifest.Backup backup) {
+            return false;
+        }
     }
 
-    /// A kept disk, and its image followed by the backing files of removed backups directly below it.
-    ///
-    /// @param bytes the sum of the files' lengths
-    private record Merge(Manifest.Disk disk, List<String> layers, long bytes) {}
+    /// A directory whose disks' images take no more than this is always compacted, because deferring saves nothing.
+    private static final long SMALL_BYTES = 6 << 20;
 
     private final Repository repository;
     private final Verifier verifier;
     private final Predicate<Manifest.Backup> scope;
     private final Consumer<String> report;
-    private final Set<Manifest.Backup> kept = new HashSet<>();
-    private final List<String> problems = new ArrayList<>();
+
+    /// The IDs of the backups that stay listed.
+    private final Set<Integer> kept = new HashSet<>();
+
+    /// The images that must not be merged.
+    private final Set<String> frozen = new HashSet<>();
+
+    private final SequencedSet<String> problems = new LinkedHashSet<>();
+    private boolean compacts;
+    private boolean postponed;
 
     public Pruner(Repository repository, Consumer<String> report) {
         this(repository, _ -> true, report);
@@ -57,21 +73,30 @@ public final class Pruner {
 
     /// Creates a pruner for some of the backups. The others are not counted, read, merged or removed.
     public Pruner(Repository repository, Predicate<Manifest.Backup> scope, Consumer<String> report) {
-        this.scope = scope;
+        // A merge can rename the images of a backup.
+        Set<Integer> ids = Set.copyOf(ids(repository.manifest().only(scope).backups()));
+        this.scope = backup -> ids.contains(backup.id());
         this.repository = repository;
         this.report = report;
         verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
+        compacts = repository.storage().replacesImages() && bytes(images(_ -> true)) <= SMALL_BYTES;
+    }
+
+    /// Makes this pruner verify all kept backups and merge all images of removed ones, whatever that costs.
+    public void enableCompaction() {
+        compacts = true;
+    }
+
+    /// Returns whether a reader has kept [#prune] from merging or deleting images.
+    public boolean isPostponed() {
+        return postponed;
     }
 
     /// Reports what [#prune] would remove, and changes nothing.
     public void preview(Policy policy) throws IOException, InterruptedException {
         select(policy);
-        List<Manifest.Backup> all = repository.manifest().backups();
-        List<Manifest.Backup> removed = repository.storage().replacesImages()
-                ? all.stream().filter(backup -> !kept.contains(backup)).toList()
-                : unneeded();
-        removed.forEach(backup -> report("would remove", backup));
-        finish("would keep %s of %s backups".formatted(all.size() - removed.size(), all.size()));
+        expired().forEach(backup -> report("would remove", backup));
+        finish("would keep %s of %s backups".formatted(kept.size(), repository.manifest().backups().size()));
     }
 
     /// Removes the backups that the policy does not select. Also completes a prune that was interrupted.
@@ -80,25 +105,25 @@ public final class Pruner {
     public void prune(Policy policy) throws IOException, InterruptedException {
         repository.cleanUp();
         int before = repository.manifest().backups().size();
+        // The backups of a postponed merge stay listed, so each prune would verify their successors again.
+        if (!compacts && hasUnselected(policy) && yieldsToReader()) {
+            finish("kept %s of %s backups".formatted(before, before));
+            return;
+        }
         select(policy);
         try {
-            removeUnneeded();
-            for (Merge merge : merges()) {
-                if (repository.storage().postponesMerges()) {
-                    report.accept("another command is reading the repository, so the next prune shortens the chains");
-                    break;
-                }
-                if (verifier.damage(merge.disk().file()) == null) {
-                    merge(merge);
-                    removeUnneeded();
-                }
-            }
+            // Whole chains go first, which frees space for the merges.
+            Set<String> needed = images(this::isKept);
+            remove(backup -> !backup.disks().stream().allMatch(disk -> needed.contains(disk.file())));
+            mergeImages(policy);
+            remove(_ -> true);
         } finally {
             Interruption.shield(repository::cleanUp);
         }
-        int bases = repository.manifest().backups().size() - kept.size();
-        if (bases > 0 && !repository.storage().replacesImages()) {
-            report.accept("keeping %s older backups on which the selected ones build".formatted(bases));
+        Set<String> bases = unmerged();
+        if (!bases.isEmpty()) {
+            report.accept("the kept backups build on %s images of removed ones (%s), which a later prune merges"
+                    .formatted(bases.size(), Sizes.human(bytes(bases))));
         }
         int deferred = repository.manifest().garbage().size();
         if (repository.storage().keepsVersions()) {
@@ -109,10 +134,25 @@ public final class Pruner {
         if (forbidden != null) {
             problems.add("%s. Until then, %s images of removed backups remain".formatted(forbidden, deferred));
         } else if (deferred > 0) {
+            postponed = true;
             report.accept("another command is reading the repository, so the next backup or prune deletes %s images"
                     .formatted(deferred));
         }
         finish("kept %s of %s backups".formatted(repository.manifest().backups().size(), before));
+    }
+
+    private boolean hasUnselected(Policy policy) {
+        Manifest manifest = repository.manifest().only(scope);
+        return !policy.select(manifest, _ -> true).containsAll(manifest.backups());
+    }
+
+    /// Returns whether the remaining merges are left to the next prune.
+    private boolean yieldsToReader() throws IOException {
+        if (!postponed && repository.storage().postponesMerges()) {
+            report.accept("another command is reading the repository, so the next prune shortens the chains");
+            postponed = true;
+        }
+        return postponed;
     }
 
     private void finish(String summary) throws IOException {
@@ -126,34 +166,75 @@ public final class Pruner {
     private void select(Policy policy) throws IOException, InterruptedException {
         Manifest manifest = repository.manifest().only(scope);
         List<Manifest.Backup> selected = policy.select(manifest, _ -> true);
-        kept.addAll(selected);
-        kept.addAll(repository.manifest().only(scope.negate()).backups());
+        kept.addAll(ids(selected));
+        kept.addAll(ids(repository.manifest().only(scope.negate()).backups()));
+        keptDisks(scope.negate()).forEach(disk -> frozen.add(disk.file()));
         keepLostBlocks(_ -> true);
         for (String file : repository.unlistedImages()) {
-            if (keepOwners(backingFile(file))) {
+            List<String> backing = backingFile(file);
+            frozen.addAll(backing);
+            if (keepOwners(backing)) {
                 report.accept("keeping the backing file of %s, which the manifest does not list".formatted(file));
             }
         }
-        if (unneeded().isEmpty() && merges().isEmpty()) {
+        List<Manifest.Disk> unusable = new ArrayList<>(keptDisks(scope.and(policy::isDamaged)).toList());
+        unusable.forEach(disk -> frozen.addAll(manifest.chain(disk.file())));
+        if (expired().isEmpty() && (!compacts || unmerged().isEmpty())) {
             return;
         }
-        policy.confirm(selected);
-        List<Manifest.Disk> unverified = unverified(keptDisks(scope).toList());
-        if (!unverified.isEmpty()) {
-            reportUnverified(unverified);
-            List<Manifest.Disk> unusable = unverified(manifest.allDisks().toList());
-            kept.addAll(policy.select(manifest, disk -> !unusable.contains(disk)));
-            keepLostBlocks(disk -> !unusable.contains(disk));
-            // A merge would certify damaged data with a new checksum.
-            unverified.forEach(disk -> keepOwners(manifest.chain(disk.file())));
+        if (!compacts) {
+            unusable.addAll(keepIntact(policy, new Verifier(repository, Verifier.Depth.LENGTH)));
         }
+        if (compacts || !hasIntactSuccessors(policy, unusable)) {
+            policy.confirm(selected);
+            List<Manifest.Disk> _ = keepIntact(policy, verifier);
+        }
+    }
+
+    /// Returns whether each disk that is to be removed has a later kept backup which is at least as intact.
+    ///
+    /// @param unusable the disks that are known to be damaged or archived
+    private boolean hasIntactSuccessors(Policy policy, List<Manifest.Disk> unusable)
+            throws IOException, InterruptedException {
+        for (Manifest.Backup backup : expired()) {
+            for (Manifest.Disk disk : backup.disks()) {
+                boolean usable = !policy.isDamaged(backup) && !unusable.contains(disk);
+                Manifest.Disk successor = keptDisks(scope.and(it -> it.id() > backup.id()))
+                        .filter(it -> it.history().equals(disk.history()) && !(usable && unusable.contains(it)))
+                        .findFirst()
+                        .orElse(null);
+                if (successor == null || (!unusable.contains(successor) && !verifier.supersedes(successor, disk))) {
+                    return false;
+                }
+            }
+        }
+        return true;
+    }
+
+    /// Checks the kept backups. If some are damaged or archived, it keeps others in their place, and returns all disks
+    /// that are.
+    private List<Manifest.Disk> keepIntact(Policy policy, Verifier check) throws IOException, InterruptedException {
+        List<Manifest.Disk> unverified = unverified(check, keptDisks(scope.and(it -> compacts || !policy.isDamaged(it))));
+        if (unverified.isEmpty()) {
+            return unverified;
+        }
+        reportUnverified(check, unverified);
+        Manifest manifest = repository.manifest().only(scope);
+        List<Manifest.Disk> unusable = unverified(check, manifest.allDisks());
+        kept.addAll(ids(policy.select(manifest, disk -> !unusable.contains(disk))));
+        keepLostBlocks(disk -> !unusable.contains(disk));
+        for (Manifest.Disk disk : unverified) {
+            frozen.addAll(manifest.chain(disk.file()));
+            keepOwners(manifest.chain(disk.file()));
+        }
+        return unusable;
     }
 
     /// Keeps the last backups that have the blocks which a kept one lacks.
     private void keepLostBlocks(Predicate<Manifest.Disk> usable) {
         for (Manifest.Disk disk : keptDisks(scope).toList()) {
             for (Manifest.Backup older : LostRanges.fallbacks(repository.manifest(), disk, usable)) {
-                if (kept.add(older)) {
+                if (kept.add(older.id())) {
                     report.accept("keeping backup %s, the last with blocks that %s has lost"
                             .formatted(older.id(), disk.name()));
                 }
@@ -162,9 +243,9 @@ public final class Pruner {
     }
 
     /// Returns the disks that are damaged or archived.
-    private List<Manifest.Disk> unverified(List<Manifest.Disk> disks) throws IOException, InterruptedException {
+    private static List<Manifest.Disk> unverified(Verifier verifier, Stream<Manifest.Disk> disks) throws IOException, InterruptedException {
         List<Manifest.Disk> unverified = new ArrayList<>();
-        for (Manifest.Disk disk : disks) {
+        for (Manifest.Disk disk : disks.toList()) {
             if (verifier.damage(disk) != null || verifier.archived(disk) != null) {
                 unverified.add(disk);
             }
@@ -172,7 +253,7 @@ public final class Pruner {
         return unverified;
     }
 
-    private void reportUnverified(List<Manifest.Disk> disks) throws IOException, InterruptedException {
+    private void reportUnverified(Verifier verifier, List<Manifest.Disk> disks) throws IOException, InterruptedException {
         for (Manifest.Disk disk : disks.reversed()) {
             if (verifier.damage(disk) != null) {
                 problems.add(
@@ -188,6 +269,7 @@ public final class Pruner {
     private boolean keepOwners(List<String> files) {
         return kept.addAll(repository.manifest().backups().stream()
                 .filter(backup -> backup.disks().stream().anyMatch(disk -> files.contains(disk.file())))
+                .map(Manifest.Backup::id)
                 .toList());
     }
 
@@ -205,28 +287,46 @@ public final class Pruner {
     /// Returns the disks of some of the kept backups, oldest first.
     private Stream<Manifest.Disk> keptDisks(Predicate<Manifest.Backup> wanted) {
         return repository.manifest().backups().stream()
-                .filter(wanted.and(kept::contains))
+                .filter(wanted.and(this::isKept))
                 .flatMap(backup -> backup.disks().stream());
     }
 
-    /// Returns the unselected backups that have an image which no kept backup depends on.
-    private List<Manifest.Backup> unneeded() {
-        Manifest manifest = repository.manifest();
-        Set<String> needed = keptDisks(_ -> true)
-                .flatMap(disk -> manifest.chain(disk.file()).stream())
-                .collect(Collectors.toSet());
-        return manifest.backups().stream()
-                .filter(backup -> !backup.disks().stream().allMatch(disk -> needed.contains(disk.file())))
-                .toList();
+    private boolean isKept(Manifest.Backup backup) {
+        return kept.contains(backup.id());
     }
 
-    private void removeUnneeded() throws IOException {
-        List<Manifest.Backup> unneeded = unneeded();
-        unneeded.forEach(backup -> report("removing", backup));
-        if (!unneeded.isEmpty()) {
-            repository.retain(repository.manifest().backups().stream()
-                    .filter(backup -> !unneeded.contains(backup))
-                    .toList());
+    private List<Manifest.Backup> expired() {
+        return repository.manifest().only(backup -> !isKept(backup)).backups();
+    }
+
+    private static List<Integer> ids(List<Manifest.Backup> backups) {
+        return backups.stream().map(Manifest.Backup::id).toList();
+    }
+
+    /// Returns the images of some backups' disks, with their backing files.
+    private Set<String> images(Predicate<Manifest.Backup> wanted) {
+        Manifest manifest = repository.manifest().only(wanted);
+        return manifest.allDisks()
+                .flatMap(disk -> manifest.chain(disk.file()).stream())
+                .collect(Collectors.toCollection(HashSet::new));
+    }
+
+    /// Returns the images that belong to no kept backup.
+    private Set<String> unmerged() {
+        Set<String> images = images(scope);
+        keptDisks(_ -> true).forEach(disk -> images.remove(disk.file()));
+        return images;
+    }
+
+    private long bytes(Set<String> images) {
+        return images.stream().mapToLong(it -> repository.manifest().image(it).bytes()).sum();
+    }
+
+    private void remove(Predicate<Manifest.Backup> wanted) throws IOException {
+        List<Manifest.Backup> removed = expired().stream().filter(wanted).toList();
+        removed.forEach(backup -> report("removing", backup));
+        if (!removed.isEmpty()) {
+            repository.retain(repository.manifest().only(it -> !removed.contains(it)).backups());
         }
     }
 
@@ -234,61 +334,57 @@ public final class Pruner {
         report.accept("%s backup %s of %s".formatted(verb, backup.id(), backup.localTime()));
     }
 
-    /// Returns the merges, smallest first, so that each one frees space for the next.
-    private List<Merge> merges() {
-        if (!repository.storage().replacesImages()) {
-            return List.of();
+    private void mergeImages(Policy policy) throws IOException, InterruptedException {
+        List<String> encrypted = repository.manifest().only(scope).encryptedImages(null);
+        if (!compacts && !repository.hasKey() && !repository.storage().replacesImages() && frozen.addAll(encrypted)) {
+            report.accept("only whole chains are deleted, because merging encrypted images needs --key-file");
         }
-        Manifest manifest = repository.manifest();
-        Set<String> tops = keptDisks(_ -> true).map(Manifest.Disk::file).collect(Collectors.toSet());
-        return keptDisks(scope)
-                .map(disk -> {
-                    List<String> layers = manifest.chain(disk.file()).stream()
-                            .takeWhile(file -> file.equals(disk.file()) || !tops.contains(file))
-                            .toList();
-                    long bytes = layers.stream()
-                            .mapToLong(file -> manifest.image(file).bytes())
-                            .sum();
-                    return new Merge(disk, layers, bytes);
-                })
-                .filter(merge -> merge.layers().size() > 1)
-                .sorted(Comparator.comparingLong(Merge::bytes))
-                .toList();
+        for (Merge merge : new MergePlanner(repository, keptDisks(_ -> true).toList(), frozen::contains).plan(compacts)) {
+            if (yieldsToReader() || !Collections.disjoint(frozen, merge.layers()) || !tryMerge(merge, policy)) {
+                keepOwners(merge.layers());
+            }
+        }
     }
 
-    /// Replaces the top image of a merge by one that has the data of all its layers, or records why that failed.
-    private void merge(Merge merge) throws IOException, InterruptedException {
-        String file = merge.disk().file();
+    /// Runs a merge and removes the backups whose images it replaces, or records why that failed and returns false.
+    private boolean tryMerge(Merge merge, Policy policy) throws IOException, InterruptedException {
         List<String> layers = merge.layers();
-        List<Manifest.Image> images =
-                layers.stream().map(repository.manifest()::image).toList();
-        NewImage merged = new NewImage(
-                file,
-                merge.disk().sizeBytes(),
-                images.getLast().backing(),
-                images.stream().anyMatch(Manifest.Image::compressed),
-                images.getFirst().encrypted());
-        report.accept("merging %s into %s".formatted(String.join(", ", layers.subList(1, layers.size())), file));
-        try {
-            Manifest.Image written;
-            try (Closer resources = new Closer()) {
-                Gate source = new Gate(new Selection(
-                        repository.openChain(file, resources),
-                        extent -> new Selection.Part(
-                                extent.length(), extent.depth() != 0 && extent.depth() <= layers.size())));
-                ImageWriter target = resources.add(repository.create(merged));
-                Interruption.copy(new DeviceCopy(source, new Gate(target), target.size(), SnapshotBackup.COPY_OPTIONS));
-                written = target.finish();
+        if (!compacts && merge.mergedBytes() > repository.storage().freeBytes()) {
+            recordFailure(merge, "only %s are free".formatted(Sizes.human(repository.storage().freeBytes())));
+            return false;
+        }
+        if (!repository.manifest().chain(layers.getFirst()).containsAll(layers)) {
+            // A smaller merge has replaced some of the images.
+            return false;
+        }
+        for (Merge.Group group : merge.groups()) {
+            List<String> below = group.layers().subList(1, group.layers().size());
+            if (!below.isEmpty()) {
+                report.accept("merging %s into %s".formatted(String.join(", ", below), group.disk().file()));
             }
-            repository.commit(repository.manifest().backups(), Map.of(file, written));
+        }
+        try {
+            merge.run(repository);
         } catch (RepositoryBusyException e) {
             throw e;
         } catch (IOException e) {
             Interruption.check();
-            problems.add(
-                    "cannot merge into %s, which takes up to %s of free space: %s. The listed backups can be restored; correct this and run prune again"
-                            .formatted(file, Sizes.human(merge.bytes()), FileErrors.describe(e)));
             repository.cleanUp();
+            if (e instanceof Merge.SourceException) {
+                List<Manifest.Disk> _ = keepIntact(policy, verifier);
+            }
+            if (!frozen.contains(layers.getFirst())) {
+                recordFailure(merge, FileErrors.describe(e));
+            }
+            return false;
         }
+        remove(backup -> !Collections.disjoint(backup.files(), layers));
+        return true;
+    }
+
+    private void recordFailure(Merge merge, String cause) {
+        problems.add(
+                "cannot merge into %s, which takes up to %s of free space: %s. The listed backups can be restored; correct this and run prune again"
+                        .formatted(merge.layers().getFirst(), Sizes.human(merge.mergedBytes()), cause));
     }
 }

@@ -1,5 +1,6 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.graph.Gate;
@@ -22,8 +23,8 @@ public final class Repository implements AutoCloseable {
     /// The longest backing chain. It bounds the open files and the memory of a restore.
     public static final int CHAIN_MAX = 100;
 
-    /// The longest backing chain on S3, where prune can remove only whole chains.
-    public static final int S3_CHAIN_MAX = 30;
+    /// The L2 tables that the images of a chain cache together.
+    private static final long CHAIN_CACHE_BYTES = 32 << 20;
 
     /// What a command does with the repository, which decides what may run beside it.
     public enum Access {
@@ -144,10 +145,8 @@ public final class Repository implements AutoCloseable {
     public @Nullable String chainObstacle(String name, Manifest.Disk previous)
             throws IOException, InterruptedException {
         int length = manifest.chain(previous.file()).size();
-        if (length >= (storage.replacesImages() ? CHAIN_MAX : S3_CHAIN_MAX)) {
-            return "the chain of %s has %d images%s"
-                    .formatted(
-                            name, length, storage.replacesImages() ? "; `lockstep backup prune` keeps it shorter" : "");
+        if (length >= CHAIN_MAX) {
+            return "the chain of %s has %d images; `lockstep backup prune` keeps it shorter".formatted(name, length);
         }
         if (manifest.image(previous.file()).encrypted() != hasKey()) {
             return "the last backup of %s is not encrypted".formatted(name);
@@ -159,7 +158,7 @@ public final class Repository implements AutoCloseable {
                 : damage;
     }
 
-    /// Prepares for the images of a new backup, so that a later writer can remove them if this one dies.
+    /// Prepares for new images, so that a later writer can remove them if this one dies.
     void announce(int id, List<String> files) throws IOException {
         if (!storage.replacesImages()) {
             store(manifest.withGarbage(
@@ -254,7 +253,7 @@ public final class Repository implements AutoCloseable {
     /// Checks that the key unlocks a listed image, if that is encrypted.
     public void checkKey(String file) throws IOException {
         try (Closer resources = new Closer()) {
-            Qcow2Options _ = options(file, openFile(file, resources));
+            Qcow2Options _ = options(file, openFile(file, resources), 1);
         }
     }
 
@@ -302,12 +301,16 @@ public final class Repository implements AutoCloseable {
     }
 
     Gate openChain(String top, @Nullable StreamingVerifier verifier, Closer resources) throws IOException {
+        return openLayers(manifest.chain(top), verifier, resources);
+    }
+
+    /// Opens consecutive images of a chain, given from the top down, without the backing file of the last one.
+    Gate openLayers(List<String> files, @Nullable StreamingVerifier verifier, Closer resources) throws IOException {
         Gate below = null;
-        for (String file : manifest.chain(top).reversed()) {
+        for (String file : files.reversed()) {
             resources.add(storage.hold(file));
-            Gate stored = openFile(file, resources);
-            Gate image = verifier == null ? stored : verifier.observe(file, stored);
-            below = Gate.readOnly(resources.add(Qcow2Device.open(image, below, null, options(file, image), true)));
+            Gate image = verifier == null ? openFile(file, resources) : verifier.observe(file, openUncached(file, resources));
+            below = Gate.readOnly(resources.add(Qcow2Device.open(image, below, null, options(file, image, files.size()), true)));
         }
         return Objects.requireNonNull(below);
     }
@@ -321,8 +324,32 @@ public final class Repository implements AutoCloseable {
         return Gate.readOnly(readFilter.apply(resources.add(storage.open(manifest, file))));
     }
 
-    private Qcow2Options options(String file, Gate image) throws IOException {
-        return manifest.image(file).encrypted() ? key(file).unlock(image) : Qcow2Options.DEFAULTS;
+    /// Opens an image so that reads return what the storage holds. They use direct I/O. For file systems without that,
+    /// the image's pages are evicted first.
+    Gate openUncached(String file, Closer resources) throws IOException {
+        return Gate.readOnly(new UncachedImage(PageCache.evictingOnOpen(() -> openFile(file, resources))));
+    }
+
+    /// Throws if the manifest is intact only in the page cache.
+    public void verifyManifest() throws IOException {
+        storage.verifyManifest();
+    }
+
+    private Qcow2Options options(String file, Gate image, int chainLength) throws IOException {
+        Qcow2Options base = manifest.image(file).encrypted() ? key(file).unlock(image) : Qcow2Options.DEFAULTS;
+        // Whole tables are cached, because each miss may be a request to a server.
+        return new Qcow2Options(
+                base.lazyRefcounts(),
+                base.passDiscardRequest(),
+                base.passDiscardSnapshot(),
+                base.passDiscardOther(),
+                base.discardNoUnref(),
+                base.cacheBytes(),
+                CHAIN_CACHE_BYTES / chainLength,
+                ImageLayout.CLUSTER_BYTES,
+                base.refcountCacheBytes(),
+                base.cacheCleanInterval(),
+                base.cipher());
     }
 
     /// Releases the lock. Images that are open stay readable.

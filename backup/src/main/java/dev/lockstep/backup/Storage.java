@@ -27,6 +27,14 @@ interface Storage extends Closeable {
     @Nullable
     Manifest readManifest() throws IOException;
 
+    /// Throws if the manifest on the drive differs from a cached one that [#readManifest] returns.
+    default void verifyManifest() throws IOException {}
+
+    /// Returns the space for new images in bytes, or `Long.MAX_VALUE` if no limit is known.
+    default long freeBytes() {
+        return Long.MAX_VALUE;
+    }
+
     /// Replaces the manifest atomically and durably. After a failure it may be the old or the new one.
     void writeManifest(Manifest manifest) throws IOException;
 

@@ -1,5 +1,7 @@
 package dev.lockstep.backup;
 
+import java.util.stream.Collectors;
+import java.util.Map;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
@@ -13,21 +15,26 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import org.jspecify.annotations.Nullable;
 
-/// Computes the chunked checksums of a chain's images while they are read, for a chain that is too large for
+/// Computes the checksums of a chain's images while they are read, for a merge or for a chain that is too large for
 /// [Downloads]. An image has its clusters in about the order of the disk, so a copy fetches most chunks once.
 /// The views are thread-safe.
 final class StreamingVerifier implements AutoCloseable {
     private static final int CHUNK_BYTES = Checksum.CHUNK_BYTES;
 
-    /// One for each image of the longest chain, and two for each request of a copy.
-    private static final int CACHED_CHUNKS = 64;
+    /// Two for each request of a copy.
+    private static final int SHARED_CHUNKS = 32;
+
+    /// What each image keeps, so that the full image cannot displace the increments, which are read more slowly.
+    private static final int CHUNKS_PER_IMAGE = 2;
+
+    private static final long CHUNKS_MAX = Runtime.getRuntime().maxMemory() / 4 / CHUNK_BYTES;
 
     private record Chunk(String file, long index) {}
 
     private final List<View> views = new ArrayList<>();
 
     /// The least recently used chunk is first. Guarded by itself.
-    private final LinkedHashMap<Chunk, FutureTask<ByteBuffer>> cache = new LinkedHashMap<>(CACHED_CHUNKS, 1, true);
+    private final LinkedHashMap<Chunk, FutureTask<ByteBuffer>> cache = new LinkedHashMap<>(SHARED_CHUNKS, 1, true);
 
     /// Returns a view of an image that hashes what is read.
     Gate observe(String file, Gate image) throws IOException {
@@ -39,6 +46,12 @@ final class StreamingVerifier implements AutoCloseable {
     @Nullable
     String findMismatch(Manifest manifest) throws IOException, InterruptedException {
         for (View view : views) {
+            if (!manifest.image(view.file).chunked()) {
+                if (!Checksum.matches(Gate.readOnly(view), manifest.image(view.file))) {
+                    return view.file;
+                }
+                continue;
+            }
             for (long index = view.hashed.nextClear(0);
                     index < view.hashed.size();
                     index = view.hashed.nextClear(index)) {
@@ -56,6 +69,18 @@ final class StreamingVerifier implements AutoCloseable {
     @Override
     public void close() {
         views.forEach(view -> view.digests.close());
+    }
+
+    /// Evicts a chunk if there are too many. The caller holds the cache's lock.
+    private void trimCache() {
+        if (cache.size() > Math.min(CHUNKS_MAX, SHARED_CHUNKS + (long) CHUNKS_PER_IMAGE * views.size())) {
+            Map<String, Long> counts =
+                    cache.keySet().stream().collect(Collectors.groupingBy(Chunk::file, Collectors.counting()));
+            cache.remove(cache.keySet().stream()
+                    .filter(it -> counts.getOrDefault(it.file(), 0L) > CHUNKS_PER_IMAGE)
+                    .findFirst()
+                    .orElseGet(cache.sequencedKeySet()::getFirst));
+        }
     }
 
     private final class View extends FilterDevice {
@@ -89,9 +114,7 @@ final class StreamingVerifier implements AutoCloseable {
             FutureTask<ByteBuffer> chunk;
             synchronized (cache) {
                 chunk = cache.computeIfAbsent(new Chunk(file, index), _ -> new FutureTask<>(() -> fetch(index)));
-                if (cache.size() > CACHED_CHUNKS) {
-                    cache.pollFirstEntry();
-                }
+                trimCache();
             }
             chunk.run();
             try {

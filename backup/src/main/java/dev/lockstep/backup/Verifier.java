@@ -1,5 +1,7 @@
 package dev.lockstep.backup;
 
+import java.util.Optional;
+import java.util.ArrayList;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
@@ -11,8 +13,8 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/// Compares a repository's images with the manifest. It reads each image at most once. Of an archived image,
-/// only the length is compared.
+/// Compares a repository's images with the manifest. It reads each image at most once, and not from the page cache.
+/// Of an archived image, only the length is compared.
 ///
 /// @hidden
 public final class Verifier {
@@ -39,12 +41,12 @@ public final class Verifier {
     /// Returns what is wrong with an image or with one of its backing files, or null.
     @Nullable
     public String damage(String top) throws IOException, InterruptedException {
-        return damage(top, null);
+        return damage(repository.manifest().chain(top), null);
     }
 
-    private @Nullable String damage(String top, @Nullable Downloads downloads)
+    private @Nullable String damage(List<String> files, @Nullable Downloads downloads)
             throws IOException, InterruptedException {
-        for (String file : repository.manifest().chain(top)) {
+        for (String file : files) {
             if (!results.containsKey(file)) {
                 results.put(file, check(file, downloads));
                 Interruption.check();
@@ -61,6 +63,15 @@ public final class Verifier {
         String damage = damage(disk.file());
         String attachments = repository.manifest().backupOf(disk).attachments();
         return damage != null || attachments == null ? damage : damage(attachments);
+    }
+
+    /// Returns whether a disk can be restored if an older one can. The images that they share are not read.
+    boolean supersedes(Manifest.Disk disk, Manifest.Disk older) throws IOException, InterruptedException {
+        Manifest manifest = repository.manifest();
+        List<String> files = new ArrayList<>(manifest.chain(disk.file()));
+        files.removeAll(manifest.chain(older.file()));
+        Optional.ofNullable(manifest.backupOf(disk).attachments()).ifPresent(files::add);
+        return damage(files, null) == null && archived(disk) == null;
     }
 
     /// Returns a message if [#damage] has met an archived image of a disk or of its backup's attachments, else null.
@@ -93,7 +104,7 @@ public final class Verifier {
             // A missing or archived image is reported before any other is downloaded.
             new Verifier(repository, Depth.LENGTH).require(top, operation);
         }
-        String damage = damage(top, repository.storage().downloads());
+        String damage = damage(repository.manifest().chain(top), repository.storage().downloads());
         if (damage != null) {
             throw failure(operation, damage);
         }
@@ -122,7 +133,7 @@ public final class Verifier {
             if (message != null || depth == Depth.LENGTH) {
                 return null;
             }
-            Gate image = repository.openFile(file, resources);
+            Gate image = repository.openUncached(file, resources);
             boolean intact =
                     downloads == null ? Checksum.matches(image, expected) : downloads.verify(file, image, expected);
             return intact ? null : file + " does not match its checksum";

@@ -1,5 +1,17 @@
 package dev.lockstep.backup;
 
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.api.Timeout;
+import java.util.concurrent.TimeUnit;
+import java.util.regex.Pattern;
+import java.util.regex.Matcher;
+import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.Closer;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -125,6 +137,64 @@ class S3BucketsTest extends RepositoryFixture {
         variables.putAll(server.variables);
         prune(2);
         assertNull(bucket.stat(prefix + "000001-a.qcow2"));
+    }
+
+    @ParameterizedTest
+    @SoakOnly
+    @Timeout(value = 10, unit = TimeUnit.MINUTES)
+    @CsvSource({"SCATTERED, 2, 0", "REPEATED, 7, 4"})
+    void a_hundred_runs_cost_what_has_changed(Workload.Changes changes, int days, int weeksAndMonths) throws Exception {
+        Workload workload = new Workload(this);
+        variables.put("AWS_ENDPOINT_URL", proxy.endpoint());
+        proxy.rule = (head, forward) -> {
+            String reply = forward.send();
+            Matcher length = Pattern.compile("Content-Length: ([0-9]+)").matcher(head);
+            workload.writtenBytes.addAndGet(length.find() ? Long.parseLong(length.group(1)) : 0);
+            workload.readBytes.addAndGet(reply.length());
+            return reply;
+        };
+        workload.assertBounds(32, changes, new Retention(0, 0, days, weeksAndMonths, weeksAndMonths));
+        assertClean();
+        Path copy = Files.createDirectory(tempDir.resolve("copy"));
+        try (Repository repository = open(Repository.Access.READ);
+                Closer images = new Closer()) {
+            Files.write(copy.resolve(Manifest.FILE), repository.manifest().toBytes());
+            for (String file : repository.manifest().images().keySet()) {
+                Gate image = repository.openFile(file, images);
+                Gate target = new Gate(images.add(FileDevice.create(FileOptions.of(copy.resolve(file)), image.size())));
+                Interruption.copy(new DeviceCopy(image, target, image.size(), CopyOptions.DEFAULT));
+            }
+        }
+        workload.assertReadByQemu(copy, Files.writeString(tempDir.resolve("key"), "unused"));
+    }
+
+    @Test
+    void a_merge_that_is_cut_off_at_any_request_damages_nothing_and_is_completed() throws Exception {
+        byte[] disk = contents(2 * CLUSTER);
+        backUp("s", disk, null);
+        AtomicLong left = new AtomicLong(-1);
+        proxy.rule = (head, forward) -> head.matches("(?s)(PUT|DELETE) \\S*(qcow2|json).*") && left.decrementAndGet() < 0
+                ? FaultyProxy.error(400, "Injected")
+                : forward.send();
+        for (int step = 0; left.get() < 0; step++) {
+            int id = 0;
+            for (int run = 1; run <= 4; run++) {
+                id = backUp("s", disk, "s", change(disk, run % 2 * CLUSTER, CLUSTER, 4 * step + run));
+            }
+            left.set(step);
+            variables.put("AWS_ENDPOINT_URL", proxy.endpoint());
+            try {
+                prune(2);
+            } catch (IOException e) {
+                assertTrue(left.get() < 0, e::toString);
+            }
+            variables.putAll(server.variables);
+            assertTrue(assertRestorable(location()).containsAll(List.of(id - 1, id)));
+            prune(2);
+            assertEquals(List.of(id - 1, id), assertRestorable(location()));
+            assertEquals(4, Repository.readManifest(location()).images().size());
+            assertClean();
+        }
     }
 
     @Test

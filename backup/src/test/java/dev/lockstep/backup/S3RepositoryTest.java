@@ -133,7 +133,7 @@ class S3RepositoryTest extends RepositoryContract {
     }
 
     @Test
-    void only_whole_chains_are_pruned_and_no_image_is_rewritten() throws Exception {
+    void a_prune_deletes_whole_chains_and_defers_merges() throws Exception {
         byte[] disk = contents(MIB);
         backUp("s1", disk, null);
         backUp("s2", disk, "s1", change(disk, 0, 1, 1));
@@ -141,9 +141,9 @@ class S3RepositoryTest extends RepositoryContract {
         backUp("s4", disk, "s3", change(disk, 0, 1, 2));
         Manifest.Image top = Repository.readManifest(location()).image("000004-a.qcow2");
         prune(3);
-        assertEquals(4, Repository.readManifest(location()).backups().size());
+        assertEquals(List.of(2, 3, 4), assertRestorable(location()));
         prune(1);
-        assertEquals(List.of(3, 4), assertRestorable(location()));
+        assertEquals(List.of(4), assertRestorable(location()));
         assertEquals(top, Repository.readManifest(location()).image("000004-a.qcow2"));
         assertClean();
         bucket().delete(prefix + "000003-a.qcow2");

@@ -116,7 +116,7 @@ class BackupIT {
                     .expectSuccess();
             assertPrints("incremental", tool.call(onS3("run --no-create --monitor unix:@/mon")));
             tool.call(onS3("pin 2")).expectSuccess();
-            assertPrints("kept 2 of 2", tool.call(onS3("prune --keep-last=1")));
+            assertPrints("kept 1 of 2", tool.call(onS3("prune --keep-last=1")));
             assertPrints("2 of disk: ok", Lockstep.run(withVirtualAddressing(server), onS3("verify")));
 
             String disk = "nbd+unix:///?socket=" + directory.resolve("nbd");

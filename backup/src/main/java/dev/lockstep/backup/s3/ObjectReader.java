@@ -1,5 +1,6 @@
 package dev.lockstep.backup.s3;
 
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
@@ -67,7 +68,7 @@ public final class ObjectReader {
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
             try {
-                if (target.remaining() >= BLOCK_BYTES / 2) {
+                if (target.remaining() >= BLOCK_BYTES / 2 || PageCache.isBypassed()) {
                     target.put(bucket.read(key, stat.etag(), offset, target.remaining()));
                 }
                 for (long at = offset; target.hasRemaining(); ) {

@@ -95,8 +95,8 @@ public final class BackupCommand implements Callable<Integer> {
             description = {
                 "Remove the backups that no --keep option selects.",
                 "",
-                "Pinned backups are kept. The kept backups are verified first, and a damaged one does not count.",
-                "Data that a kept backup needs is merged into its image. This temporarily takes as much free space as the merged image. On S3, only whole chains are removed."
+                "Pinned backups are kept. A backup is removed only after the changes up to the next kept one have been verified, and a damaged one does not count.",
+                "Images on which a kept backup builds are merged once that frees as much as it writes. This temporarily takes as much free space as the merged image."
             })
     static final class Prune extends RepositoryCommand.WithKey {
         @Option(names = "--keep-last", paramLabel = "N", description = "Keep the N newest backups.")
@@ -131,6 +131,11 @@ public final class BackupCommand implements Callable<Integer> {
                 paramLabel = "NAME",
                 description = "Keep no backup for the sake of this disk, which no longer exists; repeatable.")
         private List<String> forgotten = new ArrayList<>();
+
+        @Option(
+                names = "--compact",
+                description = "Merge all images of removed backups now, after verifying the kept backups. This can rewrite the full image.")
+        private boolean compact;
 
         @Option(names = "--dry-run", description = "Print what would be removed, and change nothing.")
         private boolean dryRun;
@@ -173,6 +178,9 @@ public final class BackupCommand implements Callable<Integer> {
                     Repository.open(location, dryRun ? Repository.Access.READ : Repository.Access.PRUNE, key())) {
                 Pruner pruner = new Pruner(
                         repository, limit.apply(repository.manifest()).backups()::contains, System.out::println);
+                if (compact) {
+                    pruner.enableCompaction();
+                }
                 if (dryRun) {
                     pruner.preview(retention);
                 } else {

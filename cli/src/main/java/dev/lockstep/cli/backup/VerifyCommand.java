@@ -37,6 +37,7 @@ final class VerifyCommand extends RepositoryCommand.WithKey {
 
     private void verify(Location location) throws IOException, InterruptedException {
         try (Repository repository = Repository.open(location, Repository.Access.READ, key())) {
+            repository.verifyManifest();
             Verifier verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
             Set<String> problems = new LinkedHashSet<>();
             if (repository.manifest().backups().isEmpty()) {

@@ -25,6 +25,11 @@ record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Inte
     }
 
     @Override
+    public boolean isDamaged(Manifest.Backup backup) {
+        return damaged.contains(backup.id());
+    }
+
+    @Override
     public List<Manifest.Backup> select(Manifest manifest, Predicate<Manifest.Disk> counted) {
 
         RetentionPolicy byDisk = new RetentionPolicy(
@@ -33,7 +38,7 @@ record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Inte
         for (Predicate<Manifest.Disk> rule : List.of(
                 counted,
                 counted.and(it -> !damaged.contains(manifest.backupOf(it).id())))) {
-            byDisk.select(manifest, rule).stream().filter(own::contains).forEach(kept::add);
+            byDisk.select(manifest, rule).stream().filter(it -> own.stream().anyMatch(mine -> mine.id() == it.id())).forEach(kept::add);
             kept.addAll(schedule.keep()
                     .select(
                             manifest.backups().stream()

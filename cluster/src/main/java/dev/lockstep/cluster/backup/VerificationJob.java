@@ -43,6 +43,7 @@ record VerificationJob(SnapshotHost host, SnapshotService snapshots, Destination
             Manifest.Backup newest = own.newest()
                     .orElseThrow(() ->
                             new IOException("the repository has no backup of it; run `lockstep backup schedule run`"));
+            repository.verifyManifest();
             Verifier verifier = new Verifier(repository, Verifier.Depth.CHECKSUM);
             List<String> differing;
             try {
