@@ -1,5 +1,6 @@
 package dev.lockstep.backup;
 
+import java.util.regex.Pattern;
 import java.util.function.UnaryOperator;
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.annotation.JsonInclude;
@@ -57,6 +58,7 @@ public record Manifest(
     /// The names of image files.
     public static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
 
+    private static final Predicate<String> IS_IMAGE_NAME = Pattern.compile(IMAGE_NAME).asMatchPredicate();
     private static final ObjectMapper JSON = new ObjectMapper();
 
     /// A set of disks at one point in time.
@@ -192,7 +194,7 @@ public record Manifest(
         images = new TreeMap<>(images);
         for (Map.Entry<String, Image> image : images.entrySet()) {
             String backing = image.getValue().backing();
-            require(image.getKey().matches(IMAGE_NAME), "invalid file name " + image.getKey());
+            require(IS_IMAGE_NAME.test(image.getKey()), "invalid file name " + image.getKey());
             // A backing file is older and so sorts first, which rules out cycles.
             require(
                     backing == null || (images.containsKey(backing) && backing.compareTo(image.getKey()) < 0),
@@ -207,7 +209,7 @@ public record Manifest(
         revision = Objects.requireNonNullElse(revision, "");
         garbage = List.copyOf(Objects.requireNonNullElse(garbage, List.of()));
         for (String file : garbage) {
-            require(file.matches(IMAGE_NAME) && !images.containsKey(file), "invalid garbage " + file);
+            require(IS_IMAGE_NAME.test(file) && !images.containsKey(file), "invalid garbage " + file);
         }
     }
 

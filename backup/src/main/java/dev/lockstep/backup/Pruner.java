@@ -49,6 +49,15 @@ public final class Pruner {
         }
     }
 
+    /// Reports that images could not be merged or deleted, although no damage was found.
+    public static final class ReclaimException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        ReclaimException(String message) {
+            super(message);
+        }
+    }
+
     /// A directory whose disks' images take no more than this is always compacted, because deferring saves nothing.
     private static final long SMALL_BYTES = 6 << 20;
 
@@ -66,6 +75,7 @@ public final class Pruner {
     private final SequencedSet<String> problems = new LinkedHashSet<>();
     private boolean compacts;
     private boolean postponed;
+    private boolean foundDamage;
 
     public Pruner(Repository repository, Consumer<String> report) {
         this(repository, _ -> true, report);
@@ -159,7 +169,7 @@ public final class Pruner {
         report.accept(summary);
         problems.stream().skip(1).forEach(problem -> report.accept("warning: " + problem));
         if (!problems.isEmpty()) {
-            throw new IOException(problems.getFirst());
+            throw foundDamage ? new IOException(problems.getFirst()) : new ReclaimException(problems.getFirst());
         }
     }
 
@@ -256,6 +266,7 @@ public final class Pruner {
     private void reportUnverified(Verifier verifier, List<Manifest.Disk> disks) throws IOException, InterruptedException {
         for (Manifest.Disk disk : disks.reversed()) {
             if (verifier.damage(disk) != null) {
+                foundDamage = true;
                 problems.add(
                         "a backup of %s is damaged (%s), so intact older backups are kept as well. See `lockstep backup verify`"
                                 .formatted(disk.name(), verifier.damage(disk)));
@@ -296,7 +307,7 @@ public final class Pruner {
     }
 
     private List<Manifest.Backup> expired() {
-        return repository.manifest().only(backup -> !isKept(backup)).backups();
+        return repository.manifest().backups().stream().filter(backup -> !isKept(backup)).toList();
     }
 
     private static List<Integer> ids(List<Manifest.Backup> backups) {

@@ -1,5 +1,7 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.Rounds;
+import dev.lockstep.block.SoakOnly;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -111,20 +113,26 @@ class RunCostTest extends RepositoryFixture {
         return repository;
     }
 
+    @Test
+    @NeedsPeers
+    void a_hundred_runs_cost_what_has_changed() throws Exception {
+        the_bounds_hold_for_each_kind_of_image_change_and_retention("plain", 8, Workload.Changes.SCATTERED, 1, 0);
+    }
+
     @ParameterizedTest
     @NeedsPeers
+    @SoakOnly
     @CsvSource({
-        "plain, 8, SCATTERED, 1, 0",
         "plain, 64, SEQUENTIAL, 2, 0",
         "plain, 8, REPEATED, 2, 0",
         "plain, 8, SCATTERED, 30, 0",
-        "plain, 8, SCATTERED, 90, 0",
         "plain, 8, SCATTERED, 7, 4",
         "plain, 8, REPEATED, 7, 4",
-        "compressed, 8, SCATTERED, 7, 0",
-        "encrypted, 48, SCATTERED, 2, 0"
+        "compressed, 12, SCATTERED, 7, 0",
+        "encrypted, 48, SCATTERED, 2, 0",
+        "plain, 8, SCATTERED, 90, 0"
     })
-    void a_hundred_runs_cost_what_has_changed(
+    void the_bounds_hold_for_each_kind_of_image_change_and_retention(
             String kind, int clusters, Workload.Changes changes, int days, int weeksAndMonths) throws Exception {
         Path keyFile = Files.writeString(tempDir.resolve("key"), "0123456789abcdef".repeat(4));
         compress = kind.equals("compressed");
@@ -195,7 +203,7 @@ class RunCostTest extends RepositoryFixture {
     void a_prune_that_is_killed_at_any_step_damages_nothing_and_is_completed() throws Exception {
         byte[] disk = start();
         boolean killed = true;
-        for (int step = 0; killed; step++) {
+        for (int step = 0; killed; step += Rounds.stride(5)) {
             backUp("s", disk, "s", change(disk, 0, 5 * MIB, step + 1));
             prune(1);
             assertEquals(2, chain().size());

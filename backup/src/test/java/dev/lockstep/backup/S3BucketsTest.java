@@ -1,5 +1,6 @@
 package dev.lockstep.backup;
 
+import dev.lockstep.block.Rounds;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.api.Timeout;
@@ -176,7 +177,7 @@ class S3BucketsTest extends RepositoryFixture {
         proxy.rule = (head, forward) -> head.matches("(?s)(PUT|DELETE) \\S*(qcow2|json).*") && left.decrementAndGet() < 0
                 ? FaultyProxy.error(400, "Injected")
                 : forward.send();
-        for (int step = 0; left.get() < 0; step++) {
+        for (int step = 0; left.get() < 0; step += Rounds.stride(3)) {
             int id = 0;
             for (int run = 1; run <= 4; run++) {
                 id = backUp("s", disk, "s", change(disk, run % 2 * CLUSTER, CLUSTER, 4 * step + run));

@@ -26,7 +26,7 @@ import java.util.zip.CRC32C;
 
 /// Daily backups and prunes of a disk of which 1 % changes each day. The caller counts the storage's traffic.
 final class Workload {
-    private static final int RUNS = Integer.getInteger("lockstep.backupRuns", 100);
+    private static final int RUNS = 100;
 
     /// Which clusters change.
     enum Changes {
@@ -63,7 +63,7 @@ final class Workload {
                 IntStream clusters = switch (changes) {
                     case SCATTERED -> random.ints(0, state.length).distinct();
                     case REPEATED -> IntStream.range(0, changed);
-                    case SEQUENTIAL -> IntStream.range(run % 100 * changed, state.length);
+                    case SEQUENTIAL -> IntStream.range(run * changed, state.length);
                 };
                 backUp(disk, state, clusters.limit(changed).sorted());
                 size = Math.max(size, prune(new RetentionPolicy(retention, ZoneOffset.UTC, List.of())));

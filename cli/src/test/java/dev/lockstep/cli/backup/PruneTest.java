@@ -191,6 +191,7 @@ class PruneTest {
                         .flatMap(days -> days)
                         .toList(),
                 backups.assertRestorable());
+        backups.assertSucceeds("prune", "--keep-last=19", "--compact");
         assertEquals(19, backups.imageFiles().size());
     }
 }
