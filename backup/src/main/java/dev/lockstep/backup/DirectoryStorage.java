@@ -1,12 +1,12 @@
 package dev.lockstep.backup;
 
-import dev.lockstep.block.Zeroes;
-import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Simulation;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.io.InputStream;
@@ -95,7 +95,9 @@ final class DirectoryStorage implements Storage {
     @Override
     public long freeBytes() {
         // Some FUSE file systems report no size.
-        return directory.toFile().getTotalSpace() == 0 ? Long.MAX_VALUE : directory.toFile().getUsableSpace();
+        return directory.toFile().getTotalSpace() == 0
+                ? Long.MAX_VALUE
+                : directory.toFile().getUsableSpace();
     }
 
     @Override
@@ -197,7 +199,8 @@ final class DirectoryStorage implements Storage {
         };
     }
 
-    /// Writes to a new file, and leaves a hole where at least the second half of a cluster is zero. Unused table entries
+    /// Writes to a new file, and leaves a hole where at least the second half of a cluster is zero. Unused table
+    /// entries
     /// and key slots would otherwise outweigh the data of a small increment.
     private static void writeSparse(Gate file, long offset, ByteBuffer source) throws IOException {
         ByteBuffer chunk = source.slice();

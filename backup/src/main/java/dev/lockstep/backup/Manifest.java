@@ -1,7 +1,5 @@
 package dev.lockstep.backup;
 
-import java.util.regex.Pattern;
-import java.util.function.UnaryOperator;
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import com.fasterxml.jackson.core.JacksonException;
@@ -25,6 +23,8 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -58,7 +58,8 @@ public record Manifest(
     /// The names of image files.
     public static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
 
-    private static final Predicate<String> IS_IMAGE_NAME = Pattern.compile(IMAGE_NAME).asMatchPredicate();
+    private static final Predicate<String> IS_IMAGE_NAME =
+            Pattern.compile(IMAGE_NAME).asMatchPredicate();
     private static final ObjectMapper JSON = new ObjectMapper();
 
     /// A set of disks at one point in time.
@@ -95,7 +96,14 @@ public record Manifest(
         /// Returns this backup with other names for its disks' images.
         Backup withFiles(UnaryOperator<String> newName) {
             List<Disk> renamed = disks.stream()
-                    .map(it -> new Disk(it.name(), it.sizeBytes(), newName.apply(it.file()), it.bitmaps(), it.history(), it.source(), it.lost()))
+                    .map(it -> new Disk(
+                            it.name(),
+                            it.sizeBytes(),
+                            newName.apply(it.file()),
+                            it.bitmaps(),
+                            it.history(),
+                            it.source(),
+                            it.lost()))
                     .toList();
             return new Backup(id, time, pinned, renamed, sourceId, attachments);
         }

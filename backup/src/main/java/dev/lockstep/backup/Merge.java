@@ -1,9 +1,9 @@
 package dev.lockstep.backup;
 
-import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.copy.DeviceCopy;
 import dev.lockstep.block.copy.Selection;
+import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.util.HashMap;
@@ -59,7 +59,8 @@ record Merge(List<Group> groups) {
         UnaryOperator<String> newName = file -> repository.storage().replacesImages() || !tops.contains(file)
                 ? file
                 : file.replaceFirst("(\\.merged-[0-9a-f]{16})?\\.qcow2$", suffix);
-        repository.announce(repository.manifest().lastId(), tops.stream().map(newName).toList());
+        repository.announce(
+                repository.manifest().lastId(), tops.stream().map(newName).toList());
         Map<String, Manifest.Image> written = new HashMap<>();
         String backing = repository.manifest().image(layers().getLast()).backing();
         for (Group group : groups.reversed()) {
@@ -67,7 +68,11 @@ record Merge(List<Group> groups) {
             written.put(file, write(repository, group, file, backing));
             backing = file;
         }
-        repository.commit(repository.manifest().backups().stream().map(it -> it.withFiles(newName)).toList(), written);
+        repository.commit(
+                repository.manifest().backups().stream()
+                        .map(it -> it.withFiles(newName))
+                        .toList(),
+                written);
     }
 
     private static Manifest.Image write(Repository repository, Group group, String file, @Nullable String backing)

@@ -53,8 +53,9 @@ final class MergePlanner {
     List<Merge> plan(boolean all) throws InterruptedException {
         Set<String> seen = new HashSet<>();
         for (String top : kept.keySet().stream().sorted().toList().reversed()) {
-            List<String> chain =
-                    manifest.chain(top).stream().takeWhile(it -> !seen.contains(it)).toList();
+            List<String> chain = manifest.chain(top).stream()
+                    .takeWhile(it -> !seen.contains(it))
+                    .toList();
             seen.addAll(chain);
             if (!kept.keySet().containsAll(chain)) {
                 planChain(chain, all);
@@ -120,7 +121,11 @@ final class MergePlanner {
         long after = chain.stream().filter(it -> !kept.containsKey(it)).count();
         return after / ESTIMATE_INTERVAL > before / ESTIMATE_INTERVAL
                 || (after > before
-                        && bytes(chain) >= 2 * segments(chain).stream().mapToLong(this::largest).sum());
+                        && bytes(chain)
+                                >= 2
+                                        * segments(chain).stream()
+                                                .mapToLong(this::largest)
+                                                .sum());
     }
 
     /// Splits a chain before each kept image.

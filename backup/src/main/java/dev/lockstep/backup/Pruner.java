@@ -1,21 +1,16 @@
 package dev.lockstep.backup;
 
-import java.util.LinkedHashSet;
-import java.util.SequencedSet;
-import java.util.Collections;
 import dev.lockstep.block.Closer;
-import dev.lockstep.block.copy.DeviceCopy;
-import dev.lockstep.block.copy.Selection;
 import dev.lockstep.block.file.FileErrors;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.text.Sizes;
 import java.io.IOException;
 import java.util.ArrayList;
-import java.util.Comparator;
+import java.util.Collections;
 import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
-import java.util.Map;
+import java.util.SequencedSet;
 import java.util.Set;
 import java.util.function.Consumer;
 import java.util.function.Predicate;
@@ -106,7 +101,8 @@ public final class Pruner {
     public void preview(Policy policy) throws IOException, InterruptedException {
         select(policy);
         expired().forEach(backup -> report("would remove", backup));
-        finish("would keep %s of %s backups".formatted(kept.size(), repository.manifest().backups().size()));
+        finish("would keep %s of %s backups"
+                .formatted(kept.size(), repository.manifest().backups().size()));
     }
 
     /// Removes the backups that the policy does not select. Also completes a prune that was interrupted.
@@ -187,7 +183,8 @@ public final class Pruner {
                 report.accept("keeping the backing file of %s, which the manifest does not list".formatted(file));
             }
         }
-        List<Manifest.Disk> unusable = new ArrayList<>(keptDisks(scope.and(policy::isDamaged)).toList());
+        List<Manifest.Disk> unusable =
+                new ArrayList<>(keptDisks(scope.and(policy::isDamaged)).toList());
         unusable.forEach(disk -> frozen.addAll(manifest.chain(disk.file())));
         if (expired().isEmpty() && (!compacts || unmerged().isEmpty())) {
             return;
@@ -224,7 +221,8 @@ public final class Pruner {
     /// Checks the kept backups. If some are damaged or archived, it keeps others in their place, and returns all disks
     /// that are.
     private List<Manifest.Disk> keepIntact(Policy policy, Verifier check) throws IOException, InterruptedException {
-        List<Manifest.Disk> unverified = unverified(check, keptDisks(scope.and(it -> compacts || !policy.isDamaged(it))));
+        List<Manifest.Disk> unverified =
+                unverified(check, keptDisks(scope.and(it -> compacts || !policy.isDamaged(it))));
         if (unverified.isEmpty()) {
             return unverified;
         }
@@ -253,7 +251,8 @@ public final class Pruner {
     }
 
     /// Returns the disks that are damaged or archived.
-    private static List<Manifest.Disk> unverified(Verifier verifier, Stream<Manifest.Disk> disks) throws IOException, InterruptedException {
+    private static List<Manifest.Disk> unverified(Verifier verifier, Stream<Manifest.Disk> disks)
+            throws IOException, InterruptedException {
         List<Manifest.Disk> unverified = new ArrayList<>();
         for (Manifest.Disk disk : disks.toList()) {
             if (verifier.damage(disk) != null || verifier.archived(disk) != null) {
@@ -263,7 +262,8 @@ public final class Pruner {
         return unverified;
     }
 
-    private void reportUnverified(Verifier verifier, List<Manifest.Disk> disks) throws IOException, InterruptedException {
+    private void reportUnverified(Verifier verifier, List<Manifest.Disk> disks)
+            throws IOException, InterruptedException {
         for (Manifest.Disk disk : disks.reversed()) {
             if (verifier.damage(disk) != null) {
                 foundDamage = true;
@@ -307,7 +307,9 @@ public final class Pruner {
     }
 
     private List<Manifest.Backup> expired() {
-        return repository.manifest().backups().stream().filter(backup -> !isKept(backup)).toList();
+        return repository.manifest().backups().stream()
+                .filter(backup -> !isKept(backup))
+                .toList();
     }
 
     private static List<Integer> ids(List<Manifest.Backup> backups) {
@@ -330,14 +332,17 @@ public final class Pruner {
     }
 
     private long bytes(Set<String> images) {
-        return images.stream().mapToLong(it -> repository.manifest().image(it).bytes()).sum();
+        return images.stream()
+                .mapToLong(it -> repository.manifest().image(it).bytes())
+                .sum();
     }
 
     private void remove(Predicate<Manifest.Backup> wanted) throws IOException {
         List<Manifest.Backup> removed = expired().stream().filter(wanted).toList();
         removed.forEach(backup -> report("removing", backup));
         if (!removed.isEmpty()) {
-            repository.retain(repository.manifest().only(it -> !removed.contains(it)).backups());
+            repository.retain(
+                    repository.manifest().only(it -> !removed.contains(it)).backups());
         }
     }
 
@@ -350,7 +355,8 @@ public final class Pruner {
         if (!compacts && !repository.hasKey() && !repository.storage().replacesImages() && frozen.addAll(encrypted)) {
             report.accept("only whole chains are deleted, because merging encrypted images needs --key-file");
         }
-        for (Merge merge : new MergePlanner(repository, keptDisks(_ -> true).toList(), frozen::contains).plan(compacts)) {
+        for (Merge merge :
+                new MergePlanner(repository, keptDisks(_ -> true).toList(), frozen::contains).plan(compacts)) {
             if (yieldsToReader() || !Collections.disjoint(frozen, merge.layers()) || !tryMerge(merge, policy)) {
                 keepOwners(merge.layers());
             }
@@ -361,7 +367,10 @@ public final class Pruner {
     private boolean tryMerge(Merge merge, Policy policy) throws IOException, InterruptedException {
         List<String> layers = merge.layers();
         if (!compacts && merge.mergedBytes() > repository.storage().freeBytes()) {
-            recordFailure(merge, "only %s are free".formatted(Sizes.human(repository.storage().freeBytes())));
+            recordFailure(
+                    merge,
+                    "only %s are free"
+                            .formatted(Sizes.human(repository.storage().freeBytes())));
             return false;
         }
         if (!repository.manifest().chain(layers.getFirst()).containsAll(layers)) {
@@ -371,7 +380,8 @@ public final class Pruner {
         for (Merge.Group group : merge.groups()) {
             List<String> below = group.layers().subList(1, group.layers().size());
             if (!below.isEmpty()) {
-                report.accept("merging %s into %s".formatted(String.join(", ", below), group.disk().file()));
+                report.accept("merging %s into %s"
+                        .formatted(String.join(", ", below), group.disk().file()));
             }
         }
         try {

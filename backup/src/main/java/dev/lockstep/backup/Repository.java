@@ -1,8 +1,8 @@
 package dev.lockstep.backup;
 
-import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Closer;
+import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.qcow2.Qcow2Device;
 import dev.lockstep.block.qcow2.Qcow2Options;
@@ -309,8 +309,11 @@ public final class Repository implements AutoCloseable {
         Gate below = null;
         for (String file : files.reversed()) {
             resources.add(storage.hold(file));
-            Gate image = verifier == null ? openFile(file, resources) : verifier.observe(file, openUncached(file, resources));
-            below = Gate.readOnly(resources.add(Qcow2Device.open(image, below, null, options(file, image, files.size()), true)));
+            Gate image = verifier == null
+                    ? openFile(file, resources)
+                    : verifier.observe(file, openUncached(file, resources));
+            below = Gate.readOnly(
+                    resources.add(Qcow2Device.open(image, below, null, options(file, image, files.size()), true)));
         }
         return Objects.requireNonNull(below);
     }

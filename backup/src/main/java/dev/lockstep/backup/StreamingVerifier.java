@@ -1,7 +1,5 @@
 package dev.lockstep.backup;
 
-import java.util.stream.Collectors;
-import java.util.Map;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.filter.FilterDevice;
@@ -11,8 +9,10 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// Computes the checksums of a chain's images while they are read, for a merge or for a chain that is too large for

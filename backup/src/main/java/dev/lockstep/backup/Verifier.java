@@ -1,16 +1,16 @@
 package dev.lockstep.backup;
 
-import java.util.Optional;
-import java.util.ArrayList;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.file.AccessDeniedException;
 import java.nio.file.NoSuchFileException;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import org.jspecify.annotations.Nullable;
 
 /// Compares a repository's images with the manifest. It reads each image at most once, and not from the page cache.
@@ -104,7 +104,8 @@ public final class Verifier {
             // A missing or archived image is reported before any other is downloaded.
             new Verifier(repository, Depth.LENGTH).require(top, operation);
         }
-        String damage = damage(repository.manifest().chain(top), repository.storage().downloads());
+        String damage =
+                damage(repository.manifest().chain(top), repository.storage().downloads());
         if (damage != null) {
             throw failure(operation, damage);
         }

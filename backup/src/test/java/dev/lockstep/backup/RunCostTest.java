@@ -1,7 +1,5 @@
 package dev.lockstep.backup;
 
-import dev.lockstep.block.Rounds;
-import dev.lockstep.block.SoakOnly;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -14,7 +12,9 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Slow;
+import dev.lockstep.block.SoakOnly;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.FilterDevice;
@@ -278,7 +278,9 @@ class RunCostTest extends RepositoryFixture {
                 prune(1);
             }
             assertEquals(List.of(21), assertRestorable(location()));
-            Path filler = Files.write(directory().resolve("filler"), new byte[(int) directory().toFile().getUsableSpace() - 5 * MIB]);
+            Path filler = Files.write(
+                    directory().resolve("filler"),
+                    new byte[(int) directory().toFile().getUsableSpace() - 5 * MIB]);
             backUp("s", disk, "s", change(disk, 0, 3 * MIB, 99));
             assertError("are free", () -> prune(1));
             assertError("are free", () -> prune(1));
@@ -309,7 +311,9 @@ class RunCostTest extends RepositoryFixture {
                 flip(drive, stored.indexOf("payload."));
                 flip(drive, stored.indexOf(repository.manifest().revision()));
                 assertArrayEquals(cached, Files.readAllBytes(directory().resolve(image)));
-                assertEquals(image + " does not match its checksum", new Verifier(repository, Verifier.Depth.CHECKSUM).damage(image));
+                assertEquals(
+                        image + " does not match its checksum",
+                        new Verifier(repository, Verifier.Depth.CHECKSUM).damage(image));
                 assertError("is damaged on its drive", repository::verifyManifest);
             }
         } finally {

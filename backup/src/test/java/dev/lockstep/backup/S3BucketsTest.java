@@ -1,18 +1,5 @@
 package dev.lockstep.backup;
 
-import dev.lockstep.block.Rounds;
-import org.junit.jupiter.params.provider.CsvSource;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.api.Timeout;
-import java.util.concurrent.TimeUnit;
-import java.util.regex.Pattern;
-import java.util.regex.Matcher;
-import dev.lockstep.block.copy.CopyOptions;
-import dev.lockstep.block.copy.DeviceCopy;
-import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.graph.Gate;
-import dev.lockstep.block.Closer;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -23,8 +10,15 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.backup.s3.Bucket;
 import dev.lockstep.backup.s3.Payload;
 import dev.lockstep.backup.s3.S3Settings;
+import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
+import dev.lockstep.block.Rounds;
 import dev.lockstep.block.SoakOnly;
+import dev.lockstep.block.copy.CopyOptions;
+import dev.lockstep.block.copy.DeviceCopy;
+import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.FileOptions;
+import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -33,13 +27,19 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import javax.net.SocketFactory;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// A second S3 server, SeaweedFS, with versioning and Object Lock. A proxy adds the rules of other servers and buckets.
 @NeedsPeers
@@ -174,9 +174,10 @@ class S3BucketsTest extends RepositoryFixture {
         byte[] disk = contents(2 * CLUSTER);
         backUp("s", disk, null);
         AtomicLong left = new AtomicLong(-1);
-        proxy.rule = (head, forward) -> head.matches("(?s)(PUT|DELETE) \\S*(qcow2|json).*") && left.decrementAndGet() < 0
-                ? FaultyProxy.error(400, "Injected")
-                : forward.send();
+        proxy.rule =
+                (head, forward) -> head.matches("(?s)(PUT|DELETE) \\S*(qcow2|json).*") && left.decrementAndGet() < 0
+                        ? FaultyProxy.error(400, "Injected")
+                        : forward.send();
         for (int step = 0; left.get() < 0; step += Rounds.stride(3)) {
             int id = 0;
             for (int run = 1; run <= 4; run++) {

@@ -123,7 +123,10 @@ final class Workload {
                 }
                 previous = state;
             }
-            return manifest.images().values().stream().mapToDouble(Manifest.Image::bytes).sum() / retained;
+            return manifest.images().values().stream()
+                            .mapToDouble(Manifest.Image::bytes)
+                            .sum()
+                    / retained;
         }
     }
 
@@ -136,10 +139,18 @@ final class Workload {
         for (Manifest.Backup backup : manifest.backups()) {
             String file = backup.disks().getFirst().file();
             StringBuilder options = new StringBuilder("file.filename=" + directory.resolve(file));
-            for (int depth = 0; fixture.key != null && depth < manifest.chain(file).size(); depth++) {
+            for (int depth = 0;
+                    fixture.key != null && depth < manifest.chain(file).size();
+                    depth++) {
                 options.append(',').append("backing.".repeat(depth)).append("encrypt.key-secret=k");
             }
-            Host.run("qemu-img", "convert", "--object=secret,id=k,file=" + keyFile, "--image-opts", options.toString(), raw.toString());
+            Host.run(
+                    "qemu-img",
+                    "convert",
+                    "--object=secret,id=k,file=" + keyFile,
+                    "--image-opts",
+                    options.toString(),
+                    raw.toString());
             try (InputStream data = Files.newInputStream(raw)) {
                 byte[] cluster = new byte[CLUSTER];
                 for (long expected : states.get(backup.id() - 1)) {

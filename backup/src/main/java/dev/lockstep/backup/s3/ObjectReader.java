@@ -1,11 +1,11 @@
 package dev.lockstep.backup.s3;
 
-import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.PageCache;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;

@@ -134,7 +134,8 @@ public final class BackupCommand implements Callable<Integer> {
 
         @Option(
                 names = "--compact",
-                description = "Merge all images of removed backups now, after verifying the kept backups. This can rewrite the full image.")
+                description =
+                        "Merge all images of removed backups now, after verifying the kept backups. This can rewrite the full image.")
         private boolean compact;
 
         @Option(names = "--dry-run", description = "Print what would be removed, and change nothing.")

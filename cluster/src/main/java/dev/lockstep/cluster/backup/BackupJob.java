@@ -150,9 +150,10 @@ record BackupJob(SnapshotHost host, SnapshotService snapshots, Destinations dest
             } catch (IOException e) {
                 log.accept(Objects.toString(e.getMessage()));
                 // Damage has an alert of its own, which ends although the damaged backups are kept.
-                if (e instanceof Pruner.ReclaimException || OwnBackups.of(repository.manifest(), catalog, run.subject())
-                        .assess(run, new Verifier(repository, Verifier.Depth.CHECKSUM), List.of())
-                        .isEmpty()) {
+                if (e instanceof Pruner.ReclaimException
+                        || OwnBackups.of(repository.manifest(), catalog, run.subject())
+                                .assess(run, new Verifier(repository, Verifier.Depth.CHECKSUM), List.of())
+                                .isEmpty()) {
                     throw e;
                 }
             }

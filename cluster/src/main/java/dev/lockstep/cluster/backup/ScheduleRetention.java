@@ -38,7 +38,9 @@ record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Inte
         for (Predicate<Manifest.Disk> rule : List.of(
                 counted,
                 counted.and(it -> !damaged.contains(manifest.backupOf(it).id())))) {
-            byDisk.select(manifest, rule).stream().filter(it -> own.stream().anyMatch(mine -> mine.id() == it.id())).forEach(kept::add);
+            byDisk.select(manifest, rule).stream()
+                    .filter(it -> own.stream().anyMatch(mine -> mine.id() == it.id()))
+                    .forEach(kept::add);
             kept.addAll(schedule.keep()
                     .select(
                             manifest.backups().stream()

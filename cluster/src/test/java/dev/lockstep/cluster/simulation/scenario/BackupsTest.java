@@ -266,7 +266,7 @@ class BackupsTest {
     void a_verification_keeps_to_its_rate_and_compares_with_the_snapshot() throws IOException {
         run(backups -> {
             try (BlockDevice disk = backups.cluster.open("alpha")) {
-                for (int block = 1; block < 256; block += 16) {
+                for (int block = 1; block < 256; block += 4) {
                     VolumeSite.write(disk, block);
                 }
             }
