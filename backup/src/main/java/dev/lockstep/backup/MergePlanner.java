@@ -105,6 +105,10 @@ final class MergePlanner {
 
     private boolean isDue(Merge merge, long reserve) {
         long freed = merge.bytes() - merge.mergedBytes();
+        if (!isWhole(merge) && manifest.image(merge.layers().getFirst()).encrypted()) {
+            // Key slots are mostly holes, and do not justify copying data that the whole merge copies again.
+            freed -= (long) merge.savedImages() * ImageWriter.LUKS_BYTES;
+        }
         long spare = freeBytes - merge.mergedBytes();
         return freed >= Math.min(merge.mergedBytes(), freeBytes) || (isWhole(merge) && spare >= 0 && spare < reserve);
     }

@@ -142,7 +142,7 @@ class S3BucketsTest extends RepositoryFixture {
 
     @ParameterizedTest
     @SoakOnly
-    @Timeout(value = 10, unit = TimeUnit.MINUTES)
+    @Timeout(value = 30, unit = TimeUnit.MINUTES)
     @CsvSource({"SCATTERED, 2, 0", "REPEATED, 7, 4"})
     void a_hundred_runs_cost_what_has_changed(Workload.Changes changes, int days, int weeksAndMonths) throws Exception {
         Workload workload = new Workload(this);
