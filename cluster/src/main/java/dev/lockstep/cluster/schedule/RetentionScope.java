@@ -8,6 +8,7 @@ import java.io.IOException;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Predicate;
+import java.util.stream.Stream;
 
 /// Decides to which of the existing backups or snapshots the retention of a schedule applies, without I/O.
 ///
@@ -32,11 +33,22 @@ record RetentionScope(Catalog catalog, Schedule schedule) {
     /// Whether storing the schedule may prune something earlier than the present schedules would.
     boolean mayShorten() {
         return stored(schedule.target())
-                .or(() -> stored(Target.ALL)
-                        .filter(_ -> catalog.get(key(schedule.kind(), schedule.target()))
-                                .isEmpty()))
+                .or(() -> stored(Target.ALL).filter(_ -> !hadOwnSchedule()))
                 .filter(schedule::keepsAsLongAs)
                 .isEmpty();
+    }
+
+    /// Whether the schedule for all spares something of the target, which may be a guest that had another name.
+    private boolean hadOwnSchedule() {
+        return Stream.concat(
+                        catalog.records(ScheduleIndex.SCHEDULES, Schedule.class).values().stream(),
+                        catalog.records(REMOVED, Removed.class).values().stream()
+                                .map(Removed::schedule))
+                .anyMatch(wasSetFor(schedule.target(), schedule.guestUuid()));
+    }
+
+    private Predicate<Schedule> wasSetFor(Target subject, String subjectId) {
+        return it -> it.kind().equals(schedule.kind()) && (it.target().equals(subject) || it.isBoundTo(subjectId));
     }
 
     /// Adds the protection of its backups or snapshots to the edit that removes the schedule.
@@ -63,8 +75,7 @@ record RetentionScope(Catalog catalog, Schedule schedule) {
         if (!schedule.target().equals(Target.ALL)) {
             return 0;
         }
-        Predicate<Schedule> wasOwn = it ->
-                it.kind().equals(schedule.kind()) && (it.target().equals(subject) || it.isBoundTo(runs.subjectId()));
+        Predicate<Schedule> wasOwn = wasSetFor(subject, runs.subjectId());
         // A guest that returns with another UUID or another name loses its schedule without a removal.
         boolean lostOwn = catalog.records(ScheduleIndex.SCHEDULES, Schedule.class).values().stream()
                 .anyMatch(wasOwn);

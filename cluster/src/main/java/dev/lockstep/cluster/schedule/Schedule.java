@@ -110,6 +110,11 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
         return new Cadence(intervalMs, at.orElse(null), ZoneId.of(keep.zone()));
     }
 
+    /// Returns an empty text unless the schedule is bound to a guest.
+    String guestUuid() {
+        return settings.getOrDefault(GUEST_UUID, "");
+    }
+
     boolean isBoundTo(String uuid) {
         return uuid.equals(settings.get(GUEST_UUID));
     }
@@ -119,7 +124,7 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
         return keep.includes(other.keep)
                 && intervalSeconds >= other.intervalSeconds
                 && location().equals(other.location())
-                && other.admits(settings.getOrDefault(GUEST_UUID, ""));
+                && other.admits(guestUuid());
     }
 
     /// Returns the location of backups; an empty text for snapshots.

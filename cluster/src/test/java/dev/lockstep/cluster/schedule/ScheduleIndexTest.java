@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.schedule;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Retention;
@@ -137,6 +138,21 @@ class ScheduleIndexTest {
         edit.put("versions/a", HostVersion.CURRENT).put("versions/b", HostVersion.CURRENT);
         assertEquals(List.of(), index().status(backups, 6 * HOUR_MS).notes());
         assertNote("the verification of the backups of the volume 'data' is overdue", backups, 7 * HOUR_MS);
+    }
+
+    @Test
+    void a_schedule_for_a_renamed_guest_may_shorten_what_its_earlier_one_has_left() {
+        Schedule all = schedule(Target.ALL);
+        Schedule next =
+                new Schedule(Schedule.SNAPSHOT, Target.guest("new"), 3600, all.keep(), Map.of()).boundTo("uuid");
+        assertFalse(new RetentionScope(Catalog.EMPTY.with(edit), next).mayShorten());
+        Schedule old = new Schedule(Schedule.SNAPSHOT, Target.guest("old"), 7200, all.keep(), Map.of()).boundTo("uuid");
+        for (CatalogEdit left : List.of(
+                new CatalogEdit().put(ScheduleIndex.key(old.kind(), old.target()), old),
+                new CatalogEdit()
+                        .put(RetentionScope.key(old.kind(), old.target()), new RetentionScope.Removed(old, 1)))) {
+            assertTrue(new RetentionScope(Catalog.EMPTY.with(edit).with(left), next).mayShorten());
+        }
     }
 
     @Test
