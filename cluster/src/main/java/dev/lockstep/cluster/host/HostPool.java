@@ -84,6 +84,7 @@ public final class HostPool implements AutoCloseable {
     }
 
     private Duration examine() throws IOException, InterruptedException {
+        expectedWrites.removeEnded();
         busySince = OptionalLong.of(Time.nanos());
         try {
             boolean _ = Task.onDisk(this::synchronise).await();

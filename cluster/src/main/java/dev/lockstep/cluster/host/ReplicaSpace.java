@@ -73,8 +73,7 @@ public final class ReplicaSpace {
         long used = volume == null || !volume.id().equals(query.id())
                 ? 0
                 : host.pool().usedBytes(volume);
-        Map<String, Long> expected =
-                host.pool().expectedWrites().remainingBytes(host.view().catalog(), host.pool());
+        Map<String, Long> expected = host.pool().expectedWrites().remainingBytes(host.pool());
         return new Usage(used, host.pool().measure(), expected);
     }
 
