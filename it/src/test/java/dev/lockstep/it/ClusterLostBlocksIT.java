@@ -122,6 +122,37 @@ class ClusterLostBlocksIT {
         }
     }
 
+    @Test
+    void a_restore_rewrites_damaged_blocks_although_no_client_has_changed_them() throws Exception {
+        try (TestCluster cluster = TestCluster.withFastFailover(directory, "a", "b", "c")) {
+            VolumeStatus volume = cluster.on("a").create("vm1", SIZE, 2);
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                for (int block : List.of(1, 70, 200)) {
+                    write(disk, block);
+                }
+            }
+            Path backups = Files.createDirectory(directory.resolve("backups"));
+            lockstep(cluster, "backup schedule set vm1 --every 1d --keep-daily 2 --repo " + backups);
+            lockstep(cluster, "backup schedule run vm1");
+            lose(cluster, 1);
+            // The backup has a hole at block 140.
+            for (String host : TestCluster.members(volume)) {
+                rot(cluster, host, volume, 70, 140);
+            }
+            rot(cluster, secondary(volume), volume, 200);
+
+            lockstep(cluster, "backup restore --volume vm1 --force --repo " + backups);
+            lockstep(cluster, "volume verify vm1 --repair");
+            try (RemoteDevice disk = cluster.open("a", "vm1")) {
+                assertWritten(disk, 1, 70, 200);
+                ByteBuffer hole = ByteBuffer.allocate(BLOCK);
+                disk.read(140 * BLOCK, hole);
+                assertEquals(ByteBuffer.allocate(BLOCK), hole.clear());
+            }
+            cluster.awaitVolume("a", "vm1", it -> it.health() == VolumeStatus.Health.HEALTHY);
+        }
+    }
+
     private void restoreReadOnlyVolume(TestCluster cluster) throws Exception {
         String sha256 = MediaVolumes.digest(new MemoryDevice(BLOCK));
         VolumeStatus volume = cluster.on("a")

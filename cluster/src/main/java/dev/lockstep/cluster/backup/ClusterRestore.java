@@ -21,7 +21,6 @@ import dev.lockstep.cluster.guest.GuestHandover;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.procedure.MediaVolumes;
 import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -289,7 +288,7 @@ public final class ClusterRestore {
         }
         // A service of an earlier release could not end the restore, and rejects this.
         var _ = client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(List.of()));
-        String suffix = "@" + Snapshot.RESTORE_PREFIX + Names.randomId().substring(0, 8);
+        String suffix = "@" + writer.snapshotName();
         List<String> names = volumes.stream().map(it -> it + suffix).toList();
         var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(names, false, false, true));
         try {

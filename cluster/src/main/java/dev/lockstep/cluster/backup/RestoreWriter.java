@@ -17,8 +17,12 @@ import dev.lockstep.cluster.VolumeCalls.Demand;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.procedure.SpaceEstimate;
+import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.snapshot.SnapshotStatus;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -29,6 +33,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 
 /// Plans the space of a restore, and writes its volumes. Not thread-safe.
 final class RestoreWriter {
@@ -47,6 +52,8 @@ final class RestoreWriter {
     private final Map<String, Demand> placed = new HashMap<>();
 
     private final Map<String, Delta> deltas = new HashMap<>();
+    private final String snapshotName =
+            Snapshot.RESTORE_PREFIX + Names.randomId().substring(0, 8);
     private boolean hasOverwritten;
     private List<String> guestVolumes = List.of();
 
@@ -97,11 +104,11 @@ final class RestoreWriter {
     }
 
     /// Returns how much of an existing volume has to be overwritten.
-    private long compare(RestorePart part, Gate source) throws IOException {
+    private long compare(RestorePart part, Gate source) throws IOException, InterruptedException {
         progress.accept("comparing %s with the backup".formatted(part.volume()));
         try (BlockDevice volume = connect(part)) {
             Gate target = new Gate(volume);
-            if (Objects.requireNonNull(part.existing()).scrub().differingBytes() > 0) {
+            if (client.volume(part.volume()).scrub().differingBytes() > 0) {
                 // A read shows only one of the replicas.
                 deltas.put(part.volume(), Delta.all(source));
                 return Math.min(
@@ -189,6 +196,8 @@ final class RestoreWriter {
             try (Closer resources = new Closer()) {
                 Gate source = repository.openDisk(part.disk(), resources);
                 Gate volume = new Gate(resources.add(connect(part)));
+                // A restore that begins after this check finds the connection, and is rejected.
+                requireReserved(part);
                 hasOverwritten = true;
                 Objects.requireNonNull(deltas.get(part.volume())).write(source, volume);
                 if (volume.size() > source.size()) {
@@ -196,6 +205,28 @@ final class RestoreWriter {
                 }
                 volume.flush();
             }
+        }
+        for (RestorePart part : parts) {
+            requireReserved(part);
+        }
+    }
+
+    /// Returns the name of the snapshots that must reserve the existing volumes.
+    String snapshotName() {
+        return snapshotName;
+    }
+
+    /// Rejects a volume whose skipped blocks may have changed since the comparison.
+    private void requireReserved(RestorePart part) throws IOException, InterruptedException {
+        List<String> restores = Stream.of(
+                        client.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(part.volume(), false)))
+                .filter(it -> it.owner() == Snapshot.Owner.RESTORE)
+                .map(SnapshotStatus::name)
+                .toList();
+        if (restores.isEmpty() || !restores.getLast().equals(snapshotName)) {
+            throw new IOException(
+                    "another restore of %s has begun, or the snapshot %s was deleted. Run one restore at a time"
+                            .formatted(part.volume(), snapshotName));
         }
     }
 

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.simulation.scenario;
 
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -29,6 +30,8 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.colo.volume.ClientServer;
+import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -161,6 +164,48 @@ class SpaceTest {
             assertEquals(Health.UNAVAILABLE, cluster.on("alpha").volume(VOLUME).health());
             restore(cluster, 2 * MIB, _ -> {});
             var _ = cluster.awaitVolume("alpha", it -> it.health() == Health.HEALTHY);
+        });
+    }
+
+    /// Does what a restore does until it is killed after one block.
+    private static void beginOtherRestore(VolumeSite cluster) throws IOException, InterruptedException {
+        ClusterClient client = cluster.on("bravo");
+        var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@other"), false, false, true));
+        RemoteOptions export = RemoteOptions.of(client.volume(VOLUME).exportWith(ClientServer.RESERVED));
+        try (BlockDevice disk = cluster.site().host("bravo").network().open(export)) {
+            VolumeSite.write(disk, 3);
+        }
+    }
+
+    @Test
+    void a_restore_fails_if_another_has_begun_since_its_comparison() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            restore(cluster, MIB, _ -> {});
+            assertRejected(
+                    "another restore",
+                    () -> restore(cluster, MIB, line -> {
+                        if (line.startsWith("restoring")) {
+                            assertDoesNotThrow(() -> beginOtherRestore(cluster));
+                        }
+                    }));
+            assertEquals(Health.UNAVAILABLE, cluster.on("alpha").volume(VOLUME).health());
+            restore(cluster, MIB, _ -> {});
+        });
+    }
+
+    @Test
+    void the_space_of_a_finished_import_is_not_counted_again() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            ClusterClient client = cluster.on("alpha");
+            cluster.site().hosts().forEach(it -> it.occupy(48L * MIB));
+            var _ = client.create(new Demand(VOLUME, 6L * MIB, 6L * MIB, 3), null, _ -> {});
+            Time.sleep(Duration.ofSeconds(65));
+            beginOtherRestore(cluster);
+            assertEquals(
+                    Map.of("two", 3),
+                    client.planSpace(List.of(new Demand("two", 6L * MIB, 6L * MIB, 3)), false)
+                            .orElseThrow()
+                            .replicas());
         });
     }
 
