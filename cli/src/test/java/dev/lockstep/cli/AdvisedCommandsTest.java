@@ -3,6 +3,7 @@ package dev.lockstep.cli;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.Slow;
 import dev.lockstep.cli.vm.VmCommand;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
@@ -23,6 +24,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 import picocli.CommandLine;
 
 /// Checks the commands and options in the product's messages, help texts and scripts against the command tree.
+@Slow
 class AdvisedCommandsTest {
     private static final Path ROOT = Path.of("..");
     private static final CommandLine PROGRAM = Main.commandLine("generate-completion");
