@@ -23,6 +23,8 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -56,6 +58,8 @@ public record Manifest(
     /// The names of image files.
     public static final String IMAGE_NAME = "[0-9]{6,9}-[\\w.%+*-]+\\.qcow2";
 
+    private static final Predicate<String> IS_IMAGE_NAME =
+            Pattern.compile(IMAGE_NAME).asMatchPredicate();
     private static final ObjectMapper JSON = new ObjectMapper();
 
     /// A set of disks at one point in time.
@@ -87,6 +91,21 @@ public record Manifest(
 
         public Backup withPinned(boolean wanted) {
             return new Backup(id, time, wanted, disks, sourceId, attachments);
+        }
+
+        /// Returns this backup with other names for its disks' images.
+        Backup withFiles(UnaryOperator<String> newName) {
+            List<Disk> renamed = disks.stream()
+                    .map(it -> new Disk(
+                            it.name(),
+                            it.sizeBytes(),
+                            newName.apply(it.file()),
+                            it.bitmaps(),
+                            it.history(),
+                            it.source(),
+                            it.lost()))
+                    .toList();
+            return new Backup(id, time, pinned, renamed, sourceId, attachments);
         }
 
         /// Returns the images of the disks and of the attachments, without their backing files.
@@ -183,7 +202,7 @@ public record Manifest(
         images = new TreeMap<>(images);
         for (Map.Entry<String, Image> image : images.entrySet()) {
             String backing = image.getValue().backing();
-            require(image.getKey().matches(IMAGE_NAME), "invalid file name " + image.getKey());
+            require(IS_IMAGE_NAME.test(image.getKey()), "invalid file name " + image.getKey());
             // A backing file is older and so sorts first, which rules out cycles.
             require(
                     backing == null || (images.containsKey(backing) && backing.compareTo(image.getKey()) < 0),
@@ -198,7 +217,7 @@ public record Manifest(
         revision = Objects.requireNonNullElse(revision, "");
         garbage = List.copyOf(Objects.requireNonNullElse(garbage, List.of()));
         for (String file : garbage) {
-            require(file.matches(IMAGE_NAME) && !images.containsKey(file), "invalid garbage " + file);
+            require(IS_IMAGE_NAME.test(file) && !images.containsKey(file), "invalid garbage " + file);
         }
     }
 

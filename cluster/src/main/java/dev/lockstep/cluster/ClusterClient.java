@@ -4,6 +4,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.control.command.Command.Nothing;
@@ -146,6 +147,17 @@ public final class ClusterClient implements AutoCloseable {
                         importing,
                         sha256,
                         takesData ? volume.data() : null));
+    }
+
+    /// Keeps the schedules for all away from new volumes until they have joined a guest.
+    ///
+    /// @param lasting whether that outlasts an interruption of the caller
+    public void deferSchedules(List<String> volumes, boolean lasting) throws InterruptedException {
+        try {
+            Nothing _ = call(ScheduleCalls.DEFER, new ScheduleCalls.Defer(volumes, lasting));
+        } catch (IOException _) {
+            // A service of an earlier release lacks the command, which costs only needless snapshots and backups.
+        }
     }
 
     /// Grows a volume, and returns when it has the new size.

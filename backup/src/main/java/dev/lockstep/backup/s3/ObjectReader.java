@@ -5,6 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.block.file.PageCache;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.NoSuchFileException;
@@ -67,7 +68,7 @@ public final class ObjectReader {
         @Override
         public void read(long offset, ByteBuffer target) throws BlockException {
             try {
-                if (target.remaining() >= BLOCK_BYTES / 2) {
+                if (target.remaining() >= BLOCK_BYTES / 2 || PageCache.isBypassed()) {
                     target.put(bucket.read(key, stat.etag(), offset, target.remaining()));
                 }
                 for (long at = offset; target.hasRemaining(); ) {

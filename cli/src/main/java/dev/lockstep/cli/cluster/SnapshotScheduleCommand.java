@@ -44,7 +44,7 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
         @Option(
                 names = "--quiesce",
                 description =
-                        "Freeze the file systems of mounted volumes, and those of guests through their guest agent.")
+                        "Freeze the file systems of mounted volumes, and those of guests through their guest agent. If that fails, the snapshot is crash-consistent, and the status warns.")
         private boolean quiesce;
 
         @Override
@@ -53,6 +53,7 @@ final class SnapshotScheduleCommand implements Callable<Integer> {
                     SnapshotCalls.SCHEDULE,
                     new SnapshotCalls.SetSchedule(schedule.request(Schedule.SNAPSHOT), quiesce));
             print(RecordJson.tree(status), ScheduleText.of(status));
+            ScheduleCommands.printWarning(status);
         }
     }
 

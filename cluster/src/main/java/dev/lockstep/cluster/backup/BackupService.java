@@ -33,6 +33,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 
 /// The backup schedules on one host: their commands, their runs, and the removal of what a schedule leaves.
@@ -41,7 +42,7 @@ import java.util.stream.Collectors;
 /// @hidden
 public final class BackupService implements AutoCloseable {
     private static final int PARALLEL_RUNS = 2;
-    private static final long VERIFY_RATE_MIN = 1 << 20;
+    private static final long RATE_MIN = 1 << 20;
     private static final Duration INTERVAL = Duration.ofSeconds(10);
 
     private final SnapshotHost host;
@@ -59,7 +60,10 @@ public final class BackupService implements AutoCloseable {
         this.scheduler = scheduler;
         destinations = new Destinations(host, secrets);
         watch = new LocationWatch(host.name());
-        scheduler.register(Schedule.BACKUP, PARALLEL_RUNS, watch.guard(new BackupJob(host, snapshots, destinations)));
+        scheduler.register(
+                Schedule.BACKUP,
+                PARALLEL_RUNS,
+                watch.guard(new BackupJob(host, snapshots, destinations, new ConcurrentHashMap<>())));
         scheduler.register(Schedule.VERIFICATION, 1, watch.guard(new VerificationJob(host, snapshots, destinations)));
         presence = new PresenceCheck(host, destinations, watch);
     }
@@ -104,7 +108,7 @@ public final class BackupService implements AutoCloseable {
         }
         HostCalls.awaitLeases(host.local(), _ -> true);
         ClusterView view = host.store().refresh();
-        scheduler.check(view, schedule);
+        scheduler.editor().check(view, schedule);
         if (request.takeOver() || request.verifyInterval() != null || request.verifyRate() != null) {
             Feature.BACKUP_CHECKS.require(view);
         }
@@ -117,13 +121,13 @@ public final class BackupService implements AutoCloseable {
         } catch (IOException e) {
             throw unusable(host.name(), destination, e);
         }
-        boolean _ = Task.onDisk(() -> {
+        boolean hasEarlier = Task.onDisk(() -> {
                     destination.checkKey(
                             view.catalog().clusterId(),
-                            scheduler.subjects(view, schedule),
+                            scheduler.editor().subjects(view, schedule),
                             schedule.target().equals(Target.ALL));
                     root.markScheduled();
-                    return true;
+                    return destination.hasRepository(schedule.target());
                 })
                 .await();
         // The schedule is useless unless a host has its destination, and even this one may have no lease.
@@ -136,7 +140,7 @@ public final class BackupService implements AutoCloseable {
                 throw unusable(other, destination, e);
             }
         }
-        return scheduler.put(schedule);
+        return scheduler.editor().put(schedule, hasEarlier);
     }
 
     private static Map<String, String> settings(SetSchedule request, Destination destination, String id) {
@@ -156,15 +160,22 @@ public final class BackupService implements AutoCloseable {
         }
         Long rate = request.verifyRate();
         if (rate != null) {
-            if (rate != 0 && (rate < VERIFY_RATE_MIN || rate > Rate.MAX)) {
-                throw new IllegalArgumentException("--verify-rate must be between 1M and 900T, or 0 for no limit");
-            }
-            settings.put(VerificationJob.RATE, rate.toString());
+            settings.put(VerificationJob.RATE, rate("--verify-rate", rate));
+        }
+        if (request.rate() != 0) {
+            settings.put(Schedule.RATE, rate("--rate", request.rate()));
         }
         if (request.takeOver()) {
             settings.put(ScheduleRetention.TAKE_OVER, Long.toString(Time.now().getEpochSecond()));
         }
         return settings;
+    }
+
+    private static String rate(String option, long bytesPerSecond) {
+        if (bytesPerSecond != 0 && (bytesPerSecond < RATE_MIN || bytesPerSecond > Rate.MAX)) {
+            throw new IllegalArgumentException(option + " must be between 1M and 900T, or 0 for no limit");
+        }
+        return Long.toString(bytesPerSecond);
     }
 
     private static IOException unusable(String host, Destination destination, IOException cause) {

@@ -115,6 +115,7 @@ public final class ClusterRestore {
         }
         verify(overwritten(parts));
         MediaRestore media = restoreMedia();
+        writer.expectGuest(parts);
         write(parts, existing.isPresent() ? name : null, () -> {
             Path socket = socket(names.values().iterator().next());
             String xml = GuestDefinitions.copy(
@@ -287,7 +288,7 @@ public final class ClusterRestore {
         }
         // A service of an earlier release could not end the restore, and rejects this.
         var _ = client.call(BackupCalls.END_RESTORE, new BackupCalls.EndRestore(List.of()));
-        String suffix = "@before-restore-" + Names.randomId().substring(0, 8);
+        String suffix = "@" + writer.snapshotName();
         List<String> names = volumes.stream().map(it -> it + suffix).toList();
         var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(names, false, false, true));
         try {

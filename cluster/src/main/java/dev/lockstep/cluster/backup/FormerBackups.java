@@ -5,10 +5,12 @@ import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Verifier;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.schedule.ScheduledRun;
 import dev.lockstep.cluster.schedule.Target;
 import java.io.IOException;
+import java.time.Instant;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
@@ -22,17 +24,23 @@ import java.util.stream.Stream;
 /// @param successors the guest's complete backups of the volume
 /// @param verifier of the guest's repository
 record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verifier verifier) implements Pruner.Policy {
-    /// Prunes the repositories of those of a guest's volumes that have no schedule of their own.
+    /// Prunes the repositories of a guest's volumes, as far as [ScheduledRun#formerKeptUntil] allows.
     ///
     /// @param current the repository that the run has written to
     static void prune(
-            ScheduledRun run, Catalog catalog, Destination destination, Repository current, Consumer<String> log)
+            ScheduledRun run,
+            Catalog catalog,
+            Destination destination,
+            Repository current,
+            ReadPacer pacer,
+            Consumer<String> log)
             throws IOException, InterruptedException {
         Verifier verifier = new Verifier(current, Verifier.Depth.CHECKSUM);
         for (String name : catalog.volumes().keySet()) {
             Target volume = Target.volume(name);
+            Instant keptUntil = run.formerKeptUntil(name);
             if (!catalog.guestOf(name).map(Target::guest).equals(Optional.of(run.subject()))
-                    || run.hasOwnSchedule(name)
+                    || keptUntil.isAfter(Time.now())
                     || !Repository.exists(destination.locate(volume))
                     || Repository.readManifest(destination.locate(volume))
                             .backups()
@@ -44,9 +52,14 @@ record FormerBackups(Schedule.Keep keep, List<Manifest.Backup> successors, Verif
                             && it.disks().stream().allMatch(disk -> disk.lost().isEmpty()))
                     .toList();
             try (Repository former = destination.open(volume, Repository.Access.PRUNE)) {
+                former.filterReads(pacer::limit);
                 new Pruner(
                                 former,
-                                OwnBackups.of(former.manifest(), catalog, volume)
+                                OwnBackups.of(
+                                                former.manifest()
+                                                        .only(it -> it.instant().isAfter(keptUntil)),
+                                                catalog,
+                                                volume)
                                         .list()::contains,
                                 it -> log.accept(volume + ": " + it))
                         .prune(new FormerBackups(run.schedule().keep(), successors, verifier));

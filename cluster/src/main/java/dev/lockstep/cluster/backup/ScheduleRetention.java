@@ -4,6 +4,7 @@ import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Pruner;
 import dev.lockstep.backup.RetentionPolicy;
 import dev.lockstep.cluster.schedule.Schedule;
+import java.time.Instant;
 import java.time.ZoneId;
 import java.util.HashSet;
 import java.util.List;
@@ -15,13 +16,21 @@ import java.util.function.Predicate;
 /// After `--take-over`, the other backups that existed then count as earlier backups of the same series.
 ///
 /// @param damaged the IDs of the backups that are known to be damaged. They displace no intact one
-record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Integer> damaged) implements Pruner.Policy {
+/// @param keptUntil the time up to which backups are left alone
+record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Integer> damaged, Instant keptUntil)
+        implements Pruner.Policy {
     /// The key of the setting with the time of `--take-over`, in seconds since the epoch.
     static final String TAKE_OVER = "take-over";
 
     /// Whether the schedule may remove a backup.
     boolean manages(Manifest.Backup backup) {
-        return own.contains(backup) || backup.instant().getEpochSecond() <= schedule.number(TAKE_OVER, -1);
+        return backup.instant().isAfter(keptUntil)
+                && (own.contains(backup) || backup.instant().getEpochSecond() <= schedule.number(TAKE_OVER, -1));
+    }
+
+    @Override
+    public boolean isDamaged(Manifest.Backup backup) {
+        return damaged.contains(backup.id());
     }
 
     @Override
@@ -33,7 +42,9 @@ record ScheduleRetention(Schedule schedule, List<Manifest.Backup> own, List<Inte
         for (Predicate<Manifest.Disk> rule : List.of(
                 counted,
                 counted.and(it -> !damaged.contains(manifest.backupOf(it).id())))) {
-            byDisk.select(manifest, rule).stream().filter(own::contains).forEach(kept::add);
+            byDisk.select(manifest, rule).stream()
+                    .filter(it -> own.stream().anyMatch(mine -> mine.id() == it.id()))
+                    .forEach(kept::add);
             kept.addAll(schedule.keep()
                     .select(
                             manifest.backups().stream()

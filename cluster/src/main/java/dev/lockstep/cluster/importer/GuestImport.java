@@ -19,6 +19,8 @@ import dev.lockstep.cluster.guest.GuestCalls.Importable;
 import dev.lockstep.cluster.procedure.SpaceEstimate;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.image.OpenImage;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
@@ -37,6 +39,7 @@ import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /// Moves one domain's state into volumes. One thread runs it once.
 ///
@@ -199,7 +202,8 @@ public final class GuestImport {
         }
         if (next.tpmVersion().isPresent() && next.tpmVolume().isEmpty()) {
             // The service fills it.
-            next.setTpmVolume(note(client.create(freeName("tpm"), FirmwareVolumes.TPM_VOLUME_BYTES, replicas)));
+            next.setTpmVolume(note(
+                    createVolume(new Demand(freeName("tpm"), 0, FirmwareVolumes.TPM_VOLUME_BYTES, replicas), _ -> {})));
         }
         if (vhostUser) {
             next.useVhostUser();
@@ -296,13 +300,22 @@ public final class GuestImport {
     private String create(String target, Gate source, Demand volume) throws IOException, InterruptedException {
         progress.accept("copying %s to the volume %s".formatted(target, volume.name()));
         Consumer<String> lines = line -> progress.accept(target + ": " + line);
-        return note(client.create(volume, null, export -> ImageCopy.run(source, target, export, lines)));
+        return note(createVolume(volume, export -> ImageCopy.run(source, target, export, lines)));
+    }
+
+    /// Creates a volume that schedules skip until it belongs to the guest.
+    private VolumeStatus createVolume(Demand volume, ClusterClient.Importer content)
+            throws IOException, InterruptedException {
+        return client.create(volume, null, export -> {
+            client.deferSchedules(List.of(volume.name()), true);
+            content.write(export);
+        });
     }
 
     /// Copies a disk of the instance with a block job, and switches the instance and the definition to the volume.
     private void copyAttached(DomainDisk disk) throws IOException, InterruptedException {
         String target = disk.target();
-        VolumeStatus created = client.create(planned(target));
+        VolumeStatus created = createVolume(planned(target), _ -> {});
         String volume = note(created);
         progress.accept("copying %s to the volume %s".formatted(target, volume));
         if (!disk.discards()) {
@@ -376,7 +389,11 @@ public final class GuestImport {
         while (client.volume(volume).clients() > 0 && !deadline.hasPassed()) {
             Time.sleep(POLL_INTERVAL);
         }
-        client.delete(volume);
+        // The schedules of an earlier release take snapshots of a half-filled volume.
+        client.delete(
+                volume,
+                Stream.of(client.call(SnapshotCalls.LIST, new SnapshotCalls.Listing(volume, false)))
+                        .noneMatch(it -> it.owner() == Snapshot.Owner.USER));
         progress.accept("deleted the unused volume " + volume);
     }
 }

@@ -15,7 +15,7 @@ import org.jspecify.annotations.Nullable;
 /// @param requests how many runs have been requested out of turn and have not ended
 /// @param attemptMs when the first of the runs since the last success began
 /// @param endMs when the last run ended; hosts of format 3 do not update it
-/// @param health null unless these are backups; hosts of format 2 store none
+/// @param health of backups; for snapshots, only its warning is used. Hosts of format 2 store none
 record RunRecord(
         String subjectId,
         long firstMs,
@@ -56,16 +56,16 @@ record RunRecord(
     }
 
     /// Returns when the next run is due. Failed runs are repeated with a growing delay.
-    long dueMs(long intervalMs, long nowMs) {
+    long dueMs(Cadence cadence, long nowMs) {
         // A time in the future comes from a wrong clock, and must not suspend the schedule.
         if (requests > 0 || Math.max(successMs, failures > 0 ? errorMs : 0) > nowMs + SKEW_MS) {
             return nowMs;
         }
         if (failures > 0) {
             long backoff = RETRY_MIN_MS << Math.min(failures - 1, DOUBLINGS_MAX);
-            return errorMs + Math.min(backoff, Math.min(intervalMs, RETRY_MAX_MS));
+            return errorMs + Math.min(backoff, Math.min(cadence.intervalMs(), RETRY_MAX_MS));
         }
-        return successMs == 0 ? nowMs : (successMs / intervalMs + 1) * intervalMs;
+        return successMs == 0 ? nowMs : cadence.nextMs(successMs);
     }
 
     /// Whether two intervals have passed without a success.
@@ -87,7 +87,8 @@ record RunRecord(
                 error,
                 failures,
                 requests,
-                attemptMs > successMs && (claim != null || failures > 0) ? attemptMs : next.startMs(), endMs,
+                attemptMs > successMs && (claim != null || failures > 0) ? attemptMs : next.startMs(),
+                endMs,
                 health);
     }
 
@@ -101,11 +102,13 @@ record RunRecord(
     }
 
     RunRecord withHealth(BackupHealth next) {
-        return new RunRecord(subjectId, firstMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, next);
+        return new RunRecord(
+                subjectId, firstMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, next);
     }
 
     RunRecord dueSince(long nowMs) {
-        return new RunRecord(subjectId, nowMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, health);
+        return new RunRecord(
+                subjectId, nowMs, claim, successMs, errorMs, error, failures, requests, attemptMs, endMs, health);
     }
 
     RunRecord requested() {
@@ -124,6 +127,16 @@ record RunRecord(
     RunRecord failed(long nowMs, String cause) {
         String shown = cause.substring(0, Math.min(cause.length(), ERROR_CHARS_MAX));
         return new RunRecord(
-                subjectId, firstMs, null, successMs, nowMs, shown, failures + 1, laterRequests(), attemptMs, nowMs, health);
+                subjectId,
+                firstMs,
+                null,
+                successMs,
+                nowMs,
+                shown,
+                failures + 1,
+                laterRequests(),
+                attemptMs,
+                nowMs,
+                health);
     }
 }

@@ -6,16 +6,18 @@ import dev.lockstep.cluster.catalog.Sorted;
 import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.LocalTime;
 import java.time.ZoneId;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.function.Function;
 
 /// Recurring work on a target. A target has at most one schedule of each kind.
 ///
-/// Runs are due at the multiples of the interval since the epoch, so they do not drift. The first is due at once.
+/// Runs are due at the times of a [Cadence], so they do not drift. The first is due at once.
 ///
 /// @param kind selects the [Scheduler.Job], such as `snapshot` or `backup`
 /// @param settings what only that job reads. They are shown to users, and must not contain secrets
@@ -28,6 +30,12 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
 
     /// The kind of the [#verification] of backups. No schedule of this kind is stored.
     public static final String VERIFICATION = "verification";
+
+    /// The key of the setting with the time of day, as `HH:MM` in the time zone of the retention.
+    public static final String AT = "at";
+
+    /// The key of the setting with the bytes per second that one host's backups read, if they are limited.
+    public static final String RATE = "rate";
 
     /// The key of the setting with the location of backups.
     public static final String REPO = "repo";
@@ -58,6 +66,16 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
             }
         }
 
+        private boolean includes(Keep other) {
+            Retention less = other.retention;
+            return retention.last() >= less.last()
+                    && retention.hourly() >= less.hourly()
+                    && retention.daily() >= less.daily()
+                    && retention.weekly() >= less.weekly()
+                    && retention.monthly() >= less.monthly()
+                    && ZoneId.of(zone).getRules().equals(ZoneId.of(other.zone).getRules());
+        }
+
         /// Returns the items to keep, oldest first.
         public <T> List<T> select(List<T> oldestFirst, Function<T, Instant> time) {
             return retention.select(oldestFirst, time, ZoneId.of(zone));
@@ -84,6 +102,29 @@ public record Schedule(String kind, Target target, long intervalSeconds, Keep ke
     /// Whether the schedule may apply to the volume or guest with this ID.
     boolean admits(String subjectId) {
         return settings.getOrDefault(GUEST_UUID, subjectId).equals(subjectId);
+    }
+
+    Cadence cadence() {
+        long intervalMs = intervalSeconds * 1000;
+        Optional<LocalTime> at = Cadence.parse(settings.getOrDefault(AT, "")).filter(_ -> Cadence.fitsDays(intervalMs));
+        return new Cadence(intervalMs, at.orElse(null), ZoneId.of(keep.zone()));
+    }
+
+    /// Returns an empty text unless the schedule is bound to a guest.
+    String guestUuid() {
+        return settings.getOrDefault(GUEST_UUID, "");
+    }
+
+    boolean isBoundTo(String uuid) {
+        return uuid.equals(settings.get(GUEST_UUID));
+    }
+
+    /// Whether this schedule continues the series of another one, and prunes nothing earlier than that would.
+    boolean keepsAsLongAs(Schedule other) {
+        return keep.includes(other.keep)
+                && intervalSeconds >= other.intervalSeconds
+                && location().equals(other.location())
+                && other.admits(guestUuid());
     }
 
     /// Returns the location of backups; an empty text for snapshots.

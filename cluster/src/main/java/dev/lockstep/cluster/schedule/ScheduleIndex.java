@@ -1,8 +1,5 @@
 package dev.lockstep.cluster.schedule;
 
-import dev.lockstep.cluster.advice.Action;
-import dev.lockstep.cluster.advice.Advice;
-import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -11,15 +8,11 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.plan.Reachability;
-import java.time.Instant;
-import java.time.temporal.ChronoUnit;
-import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -30,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public final class ScheduleIndex {
-    private static final String SCHEDULES = "schedules/";
+    static final String SCHEDULES = "schedules/";
     static final String RUNS = "schedule-runs/";
 
     /// The longest time from the first backup to its verification, which then competes less with other first backups.
@@ -50,7 +43,7 @@ public final class ScheduleIndex {
         }
 
         String key(String kind) {
-            return RUNS + kind + "/" + subject.key();
+            return runsKey(kind, subject);
         }
 
         boolean is(String kind) {
@@ -66,15 +59,24 @@ public final class ScheduleIndex {
         }
     }
 
+    /// Reports the operations that are still writing the content of a volume.
+    @FunctionalInterface
+    public interface Construction {
+        /// Returns a word such as `restored`, without I/O; empty if the volume is complete.
+        Optional<String> of(ClusterView view, VolumeRecord volume);
+    }
+
     private final ClusterView view;
+    private final Construction construction;
     private final Catalog catalog;
     private final Map<String, Definition> guests = new LinkedHashMap<>();
 
-    ScheduleIndex(ClusterView view, Collection<Definition> guests) {
-        this(view, view.catalog(), guests);
+    ScheduleIndex(ClusterView view, Collection<Definition> guests, Construction construction) {
+        this(view, view.catalog(), guests, construction);
     }
 
-    private ScheduleIndex(ClusterView view, Catalog catalog, Collection<Definition> guests) {
+    private ScheduleIndex(ClusterView view, Catalog catalog, Collection<Definition> guests, Construction construction) {
+        this.construction = construction;
         this.view = view;
         this.catalog = catalog;
         guests.forEach(it -> this.guests.put(it.name(), it));
@@ -82,11 +84,23 @@ public final class ScheduleIndex {
 
     /// Returns the index after a change of schedules.
     ScheduleIndex with(CatalogEdit edit) {
-        return new ScheduleIndex(view, catalog.with(edit), guests.values());
+        return new ScheduleIndex(view, catalog.with(edit), guests.values(), construction);
     }
 
     static String key(String kind, Target target) {
         return SCHEDULES + kind + "/" + target.key();
+    }
+
+    static String runsKey(String kind, Target subject) {
+        return RUNS + kind + "/" + subject.key();
+    }
+
+    /// Adds the deletion of its present and removed schedules to the edit that deletes a volume or a guest.
+    public static void deleteFor(Catalog catalog, Target target, CatalogEdit edit) {
+        Stream.of(Schedule.SNAPSHOT, Schedule.BACKUP)
+                .flatMap(kind -> Stream.of(key(kind, target), RetentionScope.key(kind, target)))
+                .filter(key -> catalog.get(key).isPresent())
+                .forEach(edit::delete);
     }
 
     /// Returns the schedules that were set for a volume or a guest, by their keys.
@@ -98,7 +112,7 @@ public final class ScheduleIndex {
 
     /// Returns the schedule of a kind that applies to a volume or a guest, if a run has succeeded.
     public static Optional<Schedule> succeeded(Catalog catalog, String kind, Target subject) {
-        return catalog.record(RUNS + kind + "/" + subject.key(), RunRecord.class)
+        return catalog.record(runsKey(kind, subject), RunRecord.class)
                 .filter(it -> it.goodMs() > 0)
                 .flatMap(runs -> catalog.record(key(kind, subject), Schedule.class)
                         .filter(it -> it.admits(runs.subjectId()))
@@ -108,7 +122,7 @@ public final class ScheduleIndex {
     /// Whether the last scheduled run of a kind has failed for a volume, or for its guest.
     public static boolean isFailing(Catalog catalog, String kind, String volume) {
         return Stream.concat(Stream.of(Target.volume(volume)), catalog.guestOf(volume).map(Target::guest).stream())
-                .flatMap(it -> catalog.record(RUNS + kind + "/" + it.key(), RunRecord.class).stream())
+                .flatMap(it -> catalog.record(runsKey(kind, it), RunRecord.class).stream())
                 .anyMatch(it -> it.failures() > 0);
     }
 
@@ -179,6 +193,32 @@ public final class ScheduleIndex {
                                 .orElse(null)));
     }
 
+    /// Returns why a task's subject is skipped as unfinished; empty if it is not, or the operator has requested a run.
+    Optional<String> obstacle(Assignment task, long nowMs) {
+        if (runs(task).requests() > 0
+                || (task.is(Schedule.VERIFICATION)
+                        && runs(task, Schedule.BACKUP).successMs() > 0)) {
+            return Optional.empty();
+        }
+        Stream<VolumeRecord> volumes = task.subject().type() == Target.Type.GUEST
+                ? Stream.ofNullable(guests.get(task.subject().name()))
+                        .flatMap(it -> it.volumes().stream())
+                        .flatMap(it -> Stream.ofNullable(catalog.volumes().get(it)))
+                : Stream.ofNullable(task.volume());
+        return volumes.flatMap(it -> obstacle(task.schedule(), it, nowMs).stream())
+                .findFirst();
+    }
+
+    private Optional<String> obstacle(Schedule schedule, VolumeRecord volume, long nowMs) {
+        return schedule.target().equals(Target.ALL) && Deferral.applies(catalog, volume, nowMs)
+                ? Optional.of("%s has not joined its guest yet; if `lockstep guest import` was interrupted, repeat it"
+                        .formatted(volume.name()))
+                : construction
+                        .of(view, volume)
+                        .map(it -> "%1$s is still being %2$s; see `lockstep volume status %1$s`"
+                                .formatted(volume.name(), it));
+    }
+
     /// Returns when a task's next run is due; [Long#MAX_VALUE] for never.
     long dueMs(Assignment task, long nowMs) {
         RunRecord runs = runs(task);
@@ -191,17 +231,21 @@ public final class ScheduleIndex {
                 return backups.firstMs() + Math.min(task.intervalMs(), FIRST_VERIFICATION_MS);
             }
             // Verifications that follow each other directly would keep every run from pruning.
-            if (backups.backups().postponedPrunes() > 0 && backups.failures() == 0 && backups.successMs() < runs.endMs() && runs.endMs() <= nowMs + RunRecord.SKEW_MS) {
+            if (backups.backups().postponedPrunes() > 0
+                    && backups.failures() == 0
+                    && backups.successMs() < runs.endMs()
+                    && runs.endMs() <= nowMs + RunRecord.SKEW_MS) {
                 return Long.MAX_VALUE;
             }
             if (runs.failures() > 0 && backups.successMs() > runs.errorMs()) {
                 return backups.successMs();
             }
-            if (runs.failures() == 0 && awaitsBackup(task, runs.dueMs(task.intervalMs(), nowMs), nowMs)) {
+            if (runs.failures() == 0
+                    && awaitsBackup(task, runs.dueMs(task.schedule().cadence(), nowMs), nowMs)) {
                 return Long.MAX_VALUE;
             }
         }
-        return runs.dueMs(task.intervalMs(), nowMs);
+        return runs.dueMs(task.schedule().cadence(), nowMs);
     }
 
     /// Whether a backup that is due no later than a verification has yet to end. Beside it, the verification would
@@ -210,26 +254,28 @@ public final class ScheduleIndex {
         RunRecord backups = runs(verification, Schedule.BACKUP);
         return backups.failures() == 0
                 && catalog.record(key(Schedule.BACKUP, verification.schedule().target()), Schedule.class)
-                        .filter(it -> backups.dueMs(it.intervalSeconds() * 1000, nowMs) <= dueMs)
+                        .filter(it -> backups.dueMs(it.cadence(), nowMs) <= dueMs)
                         .isPresent();
     }
 
     /// Whether the backups of a task have gone unverified for two intervals, and one backup that they may await.
     boolean isUnverified(Assignment task, long nowMs) {
         RunRecord checks = runs(task.verification());
-        long since = checks.successMs() > 0 ? Math.max(checks.successMs(), checks.endMs()) : runs(task).firstMs();
+        long since = checks.successMs() > 0
+                ? Math.max(checks.successMs(), checks.endMs())
+                : runs(task).firstMs();
         return task.schedule().verifySeconds() > 0
                 && runs(task).successMs() > 0
                 && checks.failures() == 0
                 && Feature.BACKUP_CHECKS.obstacle(view).isEmpty()
-                && RunRecord.isOverdue(since + task.intervalMs(), task.verification().intervalMs(), nowMs);
+                && RunRecord.isOverdue(
+                        since + task.intervalMs(), task.verification().intervalMs(), nowMs);
     }
 
     /// Returns the location of each task by its key; an empty text for snapshots.
     Map<String, String> locations() {
         return tasks().stream()
-                .collect(Collectors.toMap(
-                        Assignment::key, it -> it.schedule().location()));
+                .collect(Collectors.toMap(Assignment::key, it -> it.schedule().location()));
     }
 
     RunRecord runs(Assignment task) {
@@ -273,7 +319,6 @@ public final class ScheduleIndex {
                 ? Optional.empty()
                 : Optional.of(hosts.get(Math.floorMod(runs(task).failures(), hosts.size())));
     }
-
 
     ScheduleStatus status(Schedule schedule, long nowMs) {
         return new ScheduleReport(this, nowMs).status(schedule);

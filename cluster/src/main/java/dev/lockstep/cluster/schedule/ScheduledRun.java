@@ -1,15 +1,15 @@
 package dev.lockstep.cluster.schedule;
 
-import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.List;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.schedule.ScheduleIndex.Assignment;
 import java.io.IOException;
 import java.time.Instant;
+import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.UnaryOperator;
 
 /// One run of a schedule on a volume or a guest, as its job sees it. Thread-safe.
@@ -32,6 +32,14 @@ public final class ScheduledRun {
         return task.schedule();
     }
 
+    /// Returns the schedule with the settings that it has been given since the run began, without I/O.
+    public Schedule latestSchedule() {
+        return store.view()
+                .catalog()
+                .record(ScheduleIndex.key(storedKind(), schedule().target()), Schedule.class)
+                .orElse(schedule());
+    }
+
     /// Returns a volume or a guest, never [Target#ALL].
     public Target subject() {
         return task.subject();
@@ -50,15 +58,26 @@ public final class ScheduledRun {
                 && claim.requests() == 0
                 && begun.attemptMs() < claim.startMs()
                 && time.toEpochMilli() >= begun.attemptMs()
-                && time.toEpochMilli() / task.intervalMs() == claim.startMs() / task.intervalMs();
+                && schedule().cadence().nextMs(time.toEpochMilli())
+                        == schedule().cadence().nextMs(claim.startMs());
     }
 
-    /// Whether a volume has a schedule of this kind that names it.
-    public boolean hasOwnSchedule(String volume) {
-        return store.view()
-                .catalog()
-                .get(ScheduleIndex.key(schedule().kind(), Target.volume(volume)))
-                .isPresent();
+    /// Returns the time up to which the retention must keep all backups or snapshots of the subject.
+    public Instant keptUntil() {
+        return Instant.ofEpochMilli(scope().keptUntilMs(subject(), begun));
+    }
+
+    /// Returns the time up to which the retention must keep all that a volume had before it joined the guest.
+    public Instant formerKeptUntil(String volume) {
+        RetentionScope scope = scope();
+        return Instant.ofEpochMilli(
+                scope.isReplaced(subject(), subjectId())
+                        ? Long.MAX_VALUE
+                        : scope.formerKeptUntilMs(Target.volume(volume)));
+    }
+
+    private RetentionScope scope() {
+        return new RetentionScope(store.view().catalog(), schedule());
     }
 
     /// Returns the present state of the subject's backups, without I/O.
@@ -75,16 +94,24 @@ public final class ScheduledRun {
             backups(view).filter(_ -> isCurrent(view)).ifPresent(runs -> {
                 BackupHealth next = change.apply(runs.backups());
                 if (!next.equals(runs.backups())) {
-                    edit.put(task.key(Schedule.BACKUP), runs.withHealth(next));
+                    edit.put(healthKey(), runs.withHealth(next));
                 }
             });
             return edit;
         });
     }
 
+    private String healthKey() {
+        return task.key(storedKind());
+    }
+
+    private String storedKind() {
+        return task.is(Schedule.VERIFICATION) ? Schedule.BACKUP : schedule().kind();
+    }
+
     private Optional<RunRecord> backups(ClusterView view) {
         return view.catalog()
-                .record(task.key(Schedule.BACKUP), RunRecord.class)
+                .record(healthKey(), RunRecord.class)
                 .filter(it -> it.subjectId().equals(task.subjectId()));
     }
 

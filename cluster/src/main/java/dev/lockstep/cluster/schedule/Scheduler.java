@@ -5,7 +5,6 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.runtime.Loop;
@@ -16,7 +15,6 @@ import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -26,16 +24,17 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Stores schedules, and executes the runs that fall to this host. Thread-safe.
+/// Executes the scheduled runs that fall to this host. Thread-safe.
 ///
 /// @hidden
 public final class Scheduler implements AutoCloseable {
     private static final Duration INTERVAL = Duration.ofMillis(500);
-    private static final int BATCH_KEYS = CatalogEdit.KEYS_MAX - 1;
+
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     /// The work of one kind of schedule.
@@ -111,8 +110,8 @@ public final class Scheduler implements AutoCloseable {
             String cause = error;
             CatalogEdit edit = new CatalogEdit();
             claimed(view)
-                    .ifPresent(it ->
-                            edit.put(task.key(), cause == null ? it.succeeded(resultMs, endMs) : it.failed(endMs, cause)));
+                    .ifPresent(it -> edit.put(
+                            task.key(), cause == null ? it.succeeded(resultMs, endMs) : it.failed(endMs, cause)));
             return edit;
         }
     }
@@ -121,6 +120,7 @@ public final class Scheduler implements AutoCloseable {
     private final CatalogStore store;
     private final Consumer<ClusterEvent> events;
     private final Function<ClusterView, List<Definition>> guests;
+    private final ScheduleIndex.Construction construction;
     private final Loop loop = new Loop("schedules", this::step);
     private final Map<String, Kind> kinds = new ConcurrentHashMap<>();
 
@@ -132,7 +132,9 @@ public final class Scheduler implements AutoCloseable {
             String host,
             CatalogStore store,
             Function<ClusterView, List<Definition>> guests,
+            ScheduleIndex.Construction construction,
             Consumer<ClusterEvent> events) {
+        this.construction = construction;
         this.host = host;
         this.events = events;
         this.store = store;
@@ -151,48 +153,8 @@ public final class Scheduler implements AutoCloseable {
         loop.start();
     }
 
-    /// Stores a schedule, which replaces that of the same kind and target, and returns its status.
-    ///
-    /// @throws IOException if it is invalid, its target does not exist, or a host is not upgraded
-    public ScheduleStatus put(Schedule schedule) throws IOException, InterruptedException {
-        ClusterView stored = change(view -> {
-            check(view, schedule);
-            return new CatalogEdit()
-                    .put(
-                            ScheduleIndex.key(schedule.kind(), schedule.target()),
-                            index(view).bind(schedule));
-        });
-        return index(stored).status(index(stored).bind(schedule), Time.now().toEpochMilli());
-    }
-
-    /// Changes schedules, and forgets the runs that no schedule covers any more, or whose location has changed.
-    private ClusterView change(CatalogStore.Change change) throws IOException, InterruptedException {
-        List<String> outdated = new ArrayList<>();
-        ClusterView stored = store.update(view -> {
-            CatalogEdit edit = change.decide(view);
-            Map<String, String> before = index(view).locations();
-            Map<String, String> after = index(view).with(edit).locations();
-            outdated.clear();
-            view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
-                    .filter(key -> !Objects.equals(before.get(key), after.get(key)))
-                    .forEach(outdated::add);
-            return forget(edit, outdated, 0);
-        });
-        for (int done = BATCH_KEYS; done < outdated.size(); done += BATCH_KEYS) {
-            CatalogEdit edit = forget(new CatalogEdit(), outdated, done);
-            stored = store.update(_ -> edit);
-        }
-        return stored;
-    }
-
-    private static CatalogEdit forget(CatalogEdit edit, List<String> keys, int start) {
-        keys.stream().skip(start).limit(BATCH_KEYS).forEach(edit::delete);
-        return edit;
-    }
-
-    /// Returns the volumes and guests that a schedule would cover, without I/O.
-    public List<Target> subjects(ClusterView view, Schedule schedule) {
-        return index(view).tasks(schedule).stream().map(Assignment::subject).toList();
+    public ScheduleEditor editor() {
+        return new ScheduleEditor(store, this::index);
     }
 
     /// Returns the last runs of the volumes and guests that have had a backup and are not getting one, without I/O.
@@ -204,25 +166,6 @@ public final class Scheduler implements AutoCloseable {
                         && index.runs(it).claim() == null)
                 .map(it -> new ScheduledRun(store, it, index.runs(it)))
                 .toList();
-    }
-
-    /// Rejects a schedule as [#put] does, without I/O.
-    public void check(ClusterView view, Schedule schedule) throws IOException {
-        if (schedule.keep().retention().keepsNothing()) {
-            throw new IOException(
-                    "it would keep no %s; pass a --keep option with 1 or more".formatted(schedule.kind()));
-        }
-        if (schedule.settings().containsKey(Schedule.QUIESCE)
-                && schedule.target().type() == Target.Type.VOLUME
-                && VolumeClaim.holderOf(view.catalog(), schedule.target().name())
-                        .isEmpty()) {
-            throw new IOException("--quiesce needs --guest or --all, or a mounted volume");
-        }
-        Feature.SCHEDULES.require(view);
-        Target.Type type = schedule.target().type();
-        if (type != Target.Type.ALL && index(view).tasks(schedule).isEmpty()) {
-            throw new IOException("there is no such %s; see `lockstep %s list`".formatted(type, type));
-        }
     }
 
     /// Returns the schedules of all kinds with their runs, without I/O.
@@ -238,7 +181,10 @@ public final class Scheduler implements AutoCloseable {
         return List.of(
                 ScheduleCalls.LIST.serve(it -> list(it.kind())),
                 ScheduleCalls.RUN.serve(it -> request(it.kind(), Target.of(it.volume(), it.guest()), it.full())),
-                ScheduleCalls.REMOVE.perform(it -> remove(it.kind(), Target.of(it.volume(), it.guest()))));
+                ScheduleCalls.DEFER.perform(it -> {
+                    ClusterView _ = store.update(view -> Deferral.begin(view.catalog(), it.volumes(), it.lasting()));
+                }),
+                ScheduleCalls.REMOVE.perform(it -> editor().remove(it.kind(), Target.of(it.volume(), it.guest()))));
     }
 
     private ScheduleStatus[] list(String kind) throws IOException, InterruptedException {
@@ -249,7 +195,7 @@ public final class Scheduler implements AutoCloseable {
 
     /// Makes the next runs of a kind due now, and returns their volumes and guests.
     ///
-    /// @param target with [Target#ALL], those of all schedules
+    /// @param target with [Target#ALL], those of all schedules, except what is still being built
     private Target[] request(String kind, Target target, boolean full) throws IOException, InterruptedException {
         try {
             boolean verifies = kind.equals(Schedule.VERIFICATION);
@@ -259,13 +205,22 @@ public final class Scheduler implements AutoCloseable {
             if (full || verifies) {
                 Feature.BACKUP_CHECKS.require(store.refresh());
             }
-            List<Assignment> tasks = index(store.refresh()).tasks().stream()
+            ScheduleIndex index = index(store.refresh());
+            List<Assignment> covered = index.tasks().stream()
                     .filter(it -> it.schedule().kind().equals(kind)
                             && (target.equals(Target.ALL) || it.subject().equals(target)))
                     .toList();
-            if (tasks.isEmpty()) {
+            if (covered.isEmpty()) {
                 throw new IOException("no schedule covers it; see `lockstep %s schedule list`"
                         .formatted(verifies ? Schedule.BACKUP : kind));
+            }
+            long nowMs = Time.now().toEpochMilli();
+            List<Assignment> tasks = covered.stream()
+                    .filter(it -> !target.equals(Target.ALL)
+                            || index.obstacle(it, nowMs).isEmpty())
+                    .toList();
+            if (tasks.isEmpty()) {
+                throw new IOException(index.obstacle(covered.getFirst(), nowMs).orElseThrow());
             }
             for (Assignment task : tasks) {
                 ClusterView _ = store.update(view -> {
@@ -282,23 +237,8 @@ public final class Scheduler implements AutoCloseable {
         }
     }
 
-    /// Removes a schedule. A run that is under way is interrupted.
-    private void remove(String kind, Target target) throws IOException, InterruptedException {
-        String key = ScheduleIndex.key(kind, target);
-        try {
-            ClusterView _ = change(view -> {
-                if (view.catalog().get(key).isEmpty()) {
-                    throw new IOException("there is no such schedule");
-                }
-                return new CatalogEdit().delete(key);
-            });
-        } catch (IOException e) {
-            throw new IOException("cannot remove the schedule of %s: %s".formatted(target, e.getMessage()), e);
-        }
-    }
-
     private ScheduleIndex index(ClusterView view) {
-        return new ScheduleIndex(view, guests.apply(view));
+        return new ScheduleIndex(view, guests.apply(view), construction);
     }
 
     private Duration step() throws IOException, InterruptedException {
@@ -334,7 +274,11 @@ public final class Scheduler implements AutoCloseable {
         if (kind == null
                 || running.containsKey(task.key())
                 || running.values().stream()
-                                .filter(it -> it.task.is(name) && it.task.schedule().location().equals(task.schedule().location()))
+                                .filter(it -> it.task.is(name)
+                                        && it.task
+                                                .schedule()
+                                                .location()
+                                                .equals(task.schedule().location()))
                                 .count()
                         >= kind.parallel()) {
             return false;
@@ -342,8 +286,9 @@ public final class Scheduler implements AutoCloseable {
         // A claim of this host without a run is left from before a restart, or from a lost reply.
         return index.claimant(task)
                 .map(host::equals)
-                .orElseGet(() ->
-                        index.dueMs(task, now) <= now && index.runner(task).equals(Optional.of(host)));
+                .orElseGet(() -> index.dueMs(task, now) <= now
+                        && index.runner(task).equals(Optional.of(host))
+                        && index.obstacle(task, now).isEmpty());
     }
 
     private void begin(String key) throws IOException, InterruptedException {
@@ -387,14 +332,17 @@ public final class Scheduler implements AutoCloseable {
         List<Assignment> tasks = index.tasks();
         Set<String> needed = tasks.stream().map(Assignment::key).collect(Collectors.toSet());
         CatalogEdit edit = new CatalogEdit();
-        view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
-                .filter(key -> !needed.contains(key))
+        Stream.concat(
+                        view.catalog().entries(ScheduleIndex.RUNS).keySet().stream()
+                                .filter(key -> !needed.contains(key)),
+                        Deferral.obsoleteKeys(view.catalog(), Time.now().toEpochMilli()))
                 .limit(CatalogEdit.KEYS_MAX / 2)
                 .forEach(edit::delete);
         tasks.stream()
                 .filter(it -> !it.is(Schedule.VERIFICATION) && index.runs(it).firstMs() == 0)
                 .limit(CatalogEdit.KEYS_MAX / 2)
-                .forEach(it -> edit.put(it.key(), index.runs(it).dueSince(Time.now().toEpochMilli())));
+                .forEach(it ->
+                        edit.put(it.key(), index.runs(it).dueSince(Time.now().toEpochMilli())));
         return edit;
     }
 

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.Libvirt;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
 import java.io.IOException;
@@ -70,7 +71,31 @@ record GroupCreation(
         }
     }
 
+    /// The file systems could not be frozen, or did not stay frozen.
+    private static final class FreezeException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        FreezeException(IOException cause) {
+            super(cause.getMessage(), cause);
+        }
+    }
+
+    /// Takes the group. If the freeze fails, a schedule gets a crash-consistent one, and the operator an error.
     SnapshotGroup run() throws IOException, InterruptedException {
+        try {
+            return take();
+        } catch (FreezeException e) {
+            if (owner == Snapshot.Owner.USER
+                    || Feature.UNFROZEN_RUNS.obstacle(host.store().view()).isPresent()) {
+                throw e;
+            }
+            SnapshotGroup unfrozen =
+                    new GroupCreation(host, cleaner, volumeNames, name, owner, guest, () -> null).take();
+            return new SnapshotGroup(unfrozen.volumes(), guest, Loop.describe(e));
+        }
+    }
+
+    private SnapshotGroup take() throws IOException, InterruptedException {
         Names.checkLabel("snapshot name", name);
         if (volumeNames.isEmpty() || volumeNames.size() > VOLUMES_MAX) {
             throw new IOException(
@@ -158,6 +183,8 @@ record GroupCreation(
                 if (frozen != null) {
                     frozen.thaw();
                 }
+            } catch (IOException e) {
+                throw e instanceof AttemptException ? e : new FreezeException(e);
             }
             sizes = step(primaries, Step.COMMIT, 0);
         } catch (IOException | InterruptedException | RuntimeException e) {
@@ -185,7 +212,7 @@ record GroupCreation(
                 .update(view -> complete(view, volumes, snapshots))
                 .catalog()
                 .version());
-        return new SnapshotGroup(snapshots, guest);
+        return new SnapshotGroup(snapshots, guest, null);
     }
 
     private static Map<String, Long> step(Primaries primaries, Step step, long version)

@@ -37,8 +37,12 @@ record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implement
             if (last != null && last.name().equals(NAME.format(Time.now()))) {
                 Time.sleep(Duration.ofSeconds(1));
             }
-            SnapshotGroup _ =
+            SnapshotGroup group =
                     snapshots.create(run.schedule(), run.subject(), NAME.format(Time.now()), Snapshot.Owner.SCHEDULE);
+            String warning = group.freezeError() == null
+                    ? null
+                    : "%s is only crash-consistent: %s".formatted(group.name(), group.freezeError());
+            run.update(it -> it.withWarning(warning, 0));
             return Time.now();
         } finally {
             // A volume that has reached its limit of snapshots needs this most.
@@ -50,6 +54,8 @@ record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implement
     private void prune(ScheduledRun run) throws IOException, InterruptedException {
         ClusterView view = host.store().refresh();
         List<List<Snapshot>> expired = new ArrayList<>(scheduled(view, run));
+        Instant keptUntil = run.keptUntil();
+        expired.removeIf(it -> !it.getFirst().time().isAfter(keptUntil));
         expired.removeAll(
                 run.schedule().keep().select(expired, it -> it.getFirst().time()));
         expired.addAll(displaced(view, run));
@@ -95,15 +101,17 @@ record SnapshotSchedules(SnapshotHost host, SnapshotService snapshots) implement
         List<List<Snapshot>> displaced = new ArrayList<>();
         for (VolumeRecord volume : view.catalog().volumes().values()) {
             if (run.schedule().target().equals(Target.ALL)
-                    && !run.hasOwnSchedule(volume.name())
                     && view.catalog().guestOf(volume.name()).map(Target::guest).equals(Optional.of(run.subject()))) {
+                Instant keptUntil = run.formerKeptUntil(volume.name());
                 List<Snapshot> series = new SnapshotIndex(view.catalog())
                         .of(volume).stream()
                                 .filter(it -> it.owner() == Snapshot.Owner.SCHEDULE)
                                 .toList();
                 List<Snapshot> kept = run.schedule().keep().select(series, Snapshot::time);
                 series.stream()
-                        .filter(it -> it.guest() == null && !kept.contains(it))
+                        .filter(it -> it.guest() == null
+                                && !kept.contains(it)
+                                && it.time().isAfter(keptUntil))
                         .forEach(it -> displaced.add(List.of(it)));
             }
         }

@@ -82,6 +82,20 @@ public final class SnapshotService implements AutoCloseable {
                 : new SnapshotIndex(view.catalog()).refusal(volume.name());
     }
 
+    /// Returns `reverted`, `restored` or `cloned` while that is being done to a volume, so that schedules skip it.
+    public static Optional<String> construction(ClusterView view, VolumeRecord volume) {
+        if (Reverts.isPending(view, volume)) {
+            return Optional.of("reverted");
+        }
+        if (new SnapshotIndex(view.catalog()).refusal(volume.name()).isPresent()) {
+            return Optional.of("restored");
+        }
+        // One complete replica is enough, so that a lost host does not suspend the backups.
+        return Clone.of(view.catalog(), volume)
+                .filter(it -> it.filling().containsAll(volume.hosts()))
+                .map(_ -> "cloned");
+    }
+
     private Optional<String> reservation(Catalog catalog, String name) {
         VolumeRecord volume = catalog.volumes().get(name);
         return volume != null && volume.isReadOnly()
@@ -182,7 +196,7 @@ public final class SnapshotService implements AutoCloseable {
 
     /// Takes snapshots of all volumes of a guest at one instant, with its definition.
     ///
-    /// @param quiesce whether to freeze the file systems if the guest is running. It fails if that is impossible
+    /// @param quiesce whether to freeze the file systems if the guest is running
     public SnapshotGroup createOfGuest(String guest, String name, Snapshot.Owner owner, boolean quiesce)
             throws IOException, InterruptedException {
         ClusterView view = host.store().refresh();
@@ -217,10 +231,6 @@ public final class SnapshotService implements AutoCloseable {
         GuestStatus status = guests.status(view, request.guest());
 
         boolean runsHere = status.isRunning() && status.host().equals(host.name());
-        if (request.quiesce() && !runsHere && !status.isStopped()) {
-            throw new IOException("the guest is %s on %s, and cannot be frozen; try again, or omit --quiesce"
-                    .formatted(status.state(), status.host()));
-        }
         if (runsHere) {
             guests.sync(request.guest());
         }
@@ -233,7 +243,14 @@ public final class SnapshotService implements AutoCloseable {
                         request.name(),
                         request.owner(),
                         definition,
-                        () -> request.quiesce() && runsHere ? guests.freeze(definition) : null)
+                        () -> {
+                            if (request.quiesce() && !runsHere && !status.isStopped()) {
+                                throw new IOException(
+                                        "the guest is %s on %s, and cannot be frozen; try again, or omit --quiesce"
+                                                .formatted(status.state(), status.host()));
+                            }
+                            return request.quiesce() && runsHere ? guests.freeze(definition) : null;
+                        })
                 .run();
     }
 

@@ -13,6 +13,7 @@ import dev.lockstep.cluster.guest.GuestDefinitions;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.schedule.Deferral;
 import dev.lockstep.cluster.snapshot.Copies;
 import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotGroup;
@@ -96,6 +97,7 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                     throw new IOException("its volume %s: %s".formatted(Names.quote(name), e.getMessage()), e);
                 }
             }
+            ClusterView _ = host.store().update(latest -> Deferral.begin(latest.catalog(), ids.keySet(), false));
             for (Map.Entry<String, String> volume : ids.entrySet()) {
                 creation.end(volume.getKey(), volume.getValue());
             }

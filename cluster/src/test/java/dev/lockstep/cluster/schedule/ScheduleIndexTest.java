@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.schedule;
 
-import dev.lockstep.cluster.catalog.HostVersion;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.backup.Retention;
@@ -10,6 +10,7 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Definition;
@@ -18,6 +19,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Function;
 import org.junit.jupiter.api.Test;
 
 class ScheduleIndexTest {
@@ -44,7 +46,8 @@ class ScheduleIndexTest {
         List.of(online).forEach(host -> leases.put(host, new Presence(1, null, Set.of(), 0)));
         return new ScheduleIndex(
                 new ClusterView(Catalog.EMPTY.with(edit), leases, Map.of(), Map.of(), null),
-                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)));
+                List.of(new Definition("vm1", "uuid", "", 0, Set.of("disk"), 30)),
+                (_, _) -> Optional.empty());
     }
 
     private static RunRecord claimed(long startMs) {
@@ -77,8 +80,16 @@ class ScheduleIndexTest {
 
     @Test
     void runs_do_not_drift_and_a_clock_that_was_ahead_does_not_suspend_them() {
-        assertEquals(6 * HOUR_MS, claimed(1).succeeded(5 * HOUR_MS + 7, 5 * HOUR_MS + 7).dueMs(HOUR_MS, 5 * HOUR_MS + 9));
-        assertEquals(HOUR_MS, claimed(1).succeeded(900 * HOUR_MS, 900 * HOUR_MS).dueMs(HOUR_MS, HOUR_MS));
+        assertEquals(
+                6 * HOUR_MS,
+                claimed(1)
+                        .succeeded(5 * HOUR_MS + 7, 5 * HOUR_MS + 7)
+                        .dueMs(schedule(Target.ALL).cadence(), 5 * HOUR_MS + 9));
+        assertEquals(
+                HOUR_MS,
+                claimed(1)
+                        .succeeded(900 * HOUR_MS, 900 * HOUR_MS)
+                        .dueMs(schedule(Target.ALL).cadence(), HOUR_MS));
     }
 
     @Test
@@ -103,7 +114,8 @@ class ScheduleIndexTest {
         RunRecord earlier = claimed(HOUR_MS).succeeded(HOUR_MS, HOUR_MS);
         edit.put(task.key(), earlier).put(task.verification().key(), earlier);
         assertEquals(Long.MAX_VALUE, index().dueMs(task.verification(), 2 * HOUR_MS));
-        for (RunRecord ended : List.of(earlier.succeeded(2 * HOUR_MS, 2 * HOUR_MS), earlier.failed(2 * HOUR_MS, "full"))) {
+        for (RunRecord ended :
+                List.of(earlier.succeeded(2 * HOUR_MS, 2 * HOUR_MS), earlier.failed(2 * HOUR_MS, "full"))) {
             edit.put(task.key(), ended);
             assertEquals(2 * HOUR_MS, index().dueMs(task.verification(), 4 * HOUR_MS));
         }
@@ -112,7 +124,8 @@ class ScheduleIndexTest {
     @Test
     void a_slow_verification_leaves_one_run_to_prune_and_one_that_never_ends_is_reported() {
         Target data = Target.volume("data");
-        Schedule backups = new Schedule(Schedule.BACKUP, data, 3600, schedule(data).keep(), Map.of(Schedule.VERIFY_EVERY, "3600"));
+        Schedule backups =
+                new Schedule(Schedule.BACKUP, data, 3600, schedule(data).keep(), Map.of(Schedule.VERIFY_EVERY, "3600"));
         edit.put(ScheduleIndex.key(Schedule.BACKUP, data), backups);
         ScheduleIndex.Assignment task = index().tasks(backups).getFirst();
         RunRecord unpruned = claimed(1).withHealth(BackupHealth.UNKNOWN.withWarning(null, 2));
@@ -125,6 +138,41 @@ class ScheduleIndexTest {
         edit.put("versions/a", HostVersion.CURRENT).put("versions/b", HostVersion.CURRENT);
         assertEquals(List.of(), index().status(backups, 6 * HOUR_MS).notes());
         assertNote("the verification of the backups of the volume 'data' is overdue", backups, 7 * HOUR_MS);
+    }
+
+    @Test
+    void a_schedule_for_a_renamed_guest_may_shorten_what_its_earlier_one_has_left() {
+        Schedule all = schedule(Target.ALL);
+        Schedule next =
+                new Schedule(Schedule.SNAPSHOT, Target.guest("new"), 3600, all.keep(), Map.of()).boundTo("uuid");
+        assertFalse(new RetentionScope(Catalog.EMPTY.with(edit), next).mayShorten());
+        Schedule old = new Schedule(Schedule.SNAPSHOT, Target.guest("old"), 7200, all.keep(), Map.of()).boundTo("uuid");
+        for (CatalogEdit left : List.of(
+                new CatalogEdit().put(ScheduleIndex.key(old.kind(), old.target()), old),
+                new CatalogEdit()
+                        .put(RetentionScope.key(old.kind(), old.target()), new RetentionScope.Removed(old, 1)))) {
+            assertTrue(new RetentionScope(Catalog.EMPTY.with(edit).with(left), next).mayShorten());
+        }
+    }
+
+    @Test
+    void a_retention_spares_what_it_reaches_without_a_command() {
+        Schedule all = schedule(Target.ALL);
+        Target guest = Target.guest("vm1");
+        Target disk = Target.volume("disk");
+        Function<Schedule, RetentionScope> scope = it -> new RetentionScope(Catalog.EMPTY.with(edit), it);
+        RunRecord runs = RunRecord.never("uuid").dueSince(7);
+        assertEquals(0, scope.apply(all).keptUntilMs(guest, runs));
+        assertEquals(0, scope.apply(all).formerKeptUntilMs(disk));
+
+        Schedule shorter = new Schedule(Schedule.SNAPSHOT, guest, 60, all.keep(), Map.of()).boundTo("uuid");
+        edit.put(ScheduleIndex.key(Schedule.SNAPSHOT, guest), shorter);
+        assertEquals(Long.MAX_VALUE, scope.apply(shorter).formerKeptUntilMs(disk), "a volume joins");
+        assertEquals(Long.MAX_VALUE, scope.apply(all).keptUntilMs(guest, runs), "a run is under way");
+        assertEquals(7, scope.apply(all).keptUntilMs(Target.guest("renamed"), runs));
+        assertEquals(
+                7,
+                scope.apply(all).keptUntilMs(guest, RunRecord.never("namesake").dueSince(7)));
     }
 
     private void assertNote(String text, Schedule schedule, long nowMs) {
