@@ -9,6 +9,11 @@
   <artifactId>csi</artifactId>
   <description>The driver for the Container Storage Interface, which the program loads for `lockstep csi`.</description>
 
+  <properties>
+    <!-- The tests use the cluster's simulator, which schedules virtual threads itself. -->
+    <lockstep.test.opens>--add-opens=java.base/java.lang=ALL-UNNAMED</lockstep.test.opens>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>dev.lockstep</groupId>
@@ -84,4 +89,34 @@
       </plugin>
     </plugins>
   </build>
+  <profiles>
+    <profile>
+      <!-- What is built without tests must not ask for those of another module. -->
+      <id>tests</id>
+      <activation>
+        <property>
+          <name>!maven.test.skip</name>
+        </property>
+      </activation>
+      <dependencies>
+        <dependency>
+          <groupId>dev.lockstep</groupId>
+          <artifactId>block-core</artifactId>
+          <type>test-jar</type>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>dev.lockstep</groupId>
+          <artifactId>cluster</artifactId>
+          <type>test-jar</type>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.slf4j</groupId>
+          <artifactId>slf4j-simple</artifactId>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
 </project>

@@ -21,15 +21,24 @@ public final class MountTable {
     /// @param parent the `id` of the mount on which it lies
     /// @param device the device number, as `MAJOR:MINOR`
     /// @param root the directory or file of the file system that it shows
+    /// @param options those of this mount, separated by commas
+    /// @param propagates whether it is shared or a slave
+    /// @param superOptions those of its file system
     public record Entry(
             String id,
             String parent,
             String device,
             String root,
             String path,
-            boolean readOnly,
+            String options,
+            boolean propagates,
             String type,
-            String source) {
+            String source,
+            List<String> superOptions) {
+        public boolean readOnly() {
+            return options.startsWith("ro");
+        }
+
         /// Whether it can be the bind mount of a device's node.
         public boolean showsNode() {
             return type.equals("devtmpfs") || type.equals("tmpfs");
@@ -45,7 +54,14 @@ public final class MountTable {
 
     /// Returns all mounts, oldest first.
     public static List<Entry> read() throws IOException {
-        return new String(Files.readAllBytes(Path.of("/proc/self/mountinfo")), StandardCharsets.UTF_8)
+        return read(Path.of("/proc/self"));
+    }
+
+    /// Returns the mounts that a process sees, oldest first.
+    ///
+    /// @param process its directory in `/proc`
+    public static List<Entry> read(Path process) throws IOException {
+        return new String(Files.readAllBytes(process.resolve("mountinfo")), StandardCharsets.UTF_8)
                 .lines()
                 .map(line -> List.of(line.split(" ", -1)))
                 .filter(fields -> fields.contains("-"))
@@ -55,9 +71,11 @@ public final class MountTable {
                         fields.get(2),
                         unescape(fields.get(3)),
                         unescape(fields.get(4)),
-                        fields.get(5).startsWith("ro"),
+                        fields.get(5),
+                        fields.get(6).startsWith("shared:") || fields.get(6).startsWith("master:"),
                         fields.get(fields.indexOf("-") + 1),
-                        unescape(fields.get(fields.indexOf("-") + 2))))
+                        unescape(fields.get(fields.indexOf("-") + 2)),
+                        List.of(fields.getLast().split(",", -1))))
                 .toList();
     }
 
@@ -80,7 +98,7 @@ public final class MountTable {
                 reached = next;
             }
         }
-        return mount.equals(reached);
+        return reached != null && mount.id.equals(reached.id);
     }
 
     private static String unescape(String field) {

@@ -3,12 +3,14 @@ package dev.lockstep.cluster;
 import com.fasterxml.jackson.annotation.JsonEnumDefaultValue;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.block.Units;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.colo.Side;
 import dev.lockstep.nbd.NbdUri;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
+import java.util.Objects;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
@@ -29,6 +31,7 @@ import org.jspecify.annotations.Nullable;
 /// @param clientHosts the hosts that have its clients; null from a host of an earlier release
 /// @param sha256 the digest of a read-only volume's content; null for a writable volume
 /// @param holder the host that has claimed it for a mount or a block device; null if there is none
+/// @param claimOwner `operator` or `orchestrator`; null without a holder
 ///
 /// @hidden
 public record VolumeStatus(
@@ -51,7 +54,8 @@ public record VolumeStatus(
         @Nullable Integrity integrity,
         @Nullable List<ClientHost> clientHosts,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256,
-        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String holder) {
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String holder,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable ClaimOwner claimOwner) {
     /// How long a command that needs an unused volume waits for its clients to go. A client's close does not wait for
     /// the server.
     public static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(3);
@@ -60,6 +64,16 @@ public record VolumeStatus(
     ///
     /// @param clients the number of connections
     public record ClientHost(String host, int clients) {}
+
+    /// Returns the owner of the holder's claim, which a host of an earlier release does not report.
+    public ClaimOwner presumedOwner() {
+        return claimOwner == null ? ClaimOwner.presume(name) : claimOwner;
+    }
+
+    /// Returns the cause and the remedy for an operation that the holder prevents.
+    public String describeClaim() {
+        return presumedOwner().describe(name, Objects.requireNonNull(holder));
+    }
 
     /// Returns the URI of the export whose name is the volume's with a suffix.
     public NbdUri exportWith(String suffix) {

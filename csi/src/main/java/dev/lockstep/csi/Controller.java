@@ -4,6 +4,7 @@ import static dev.lockstep.csi.Rpc.rejection;
 import static dev.lockstep.csi.Rpc.required;
 
 import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.mount.MountHost;
@@ -14,6 +15,7 @@ import io.grpc.Status;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
+import org.jspecify.annotations.Nullable;
 
 /// The controller service. Publishing a volume is the claim on it, which fences all other hosts.
 record Controller(MountHost host) {
@@ -25,6 +27,8 @@ record Controller(MountHost host) {
     private static final int LIST_SNAPSHOTS = 6;
     private static final int CLONE_VOLUME = 7;
     private static final int EXPAND_VOLUME = 9;
+    private static final int LIST_VOLUMES_PUBLISHED_NODES = 10;
+    private static final int GET_VOLUME = 12;
     private static final int SINGLE_NODE_MULTI_WRITER = 13;
 
     private static final String NOT_MOUNTABLE = "the volume is read-only or belongs to a guest; use a clone of it";
@@ -47,6 +51,8 @@ record Controller(MountHost host) {
                                 LIST_SNAPSHOTS,
                                 CLONE_VOLUME,
                                 EXPAND_VOLUME,
+                                LIST_VOLUMES_PUBLISHED_NODES,
+                                GET_VOLUME,
                                 SINGLE_NODE_MULTI_WRITER))
                 .serve("CreateVolume", Csi.CreateVolumeRequest.getDefaultInstance(), provisioning::create)
                 .serve("DeleteVolume", Csi.Id.getDefaultInstance(), provisioning::delete)
@@ -54,6 +60,10 @@ record Controller(MountHost host) {
                 .serve("ControllerUnpublishVolume", Csi.ReleaseRequest.getDefaultInstance(), this::unpublish)
                 .serve("ValidateVolumeCapabilities", Csi.ValidateRequest.getDefaultInstance(), this::validate)
                 .serve("ListVolumes", Csi.ListRequest.getDefaultInstance(), this::list)
+                .serve(
+                        "ControllerGetVolume",
+                        Csi.Id.getDefaultInstance(),
+                        it -> describe(Volumes.require(host, required("volume_id", it.getId()))))
                 .serve("GetCapacity", Csi.CapacityRequest.getDefaultInstance(), this::capacity)
                 .serve("ControllerExpandVolume", Csi.ExpandRequest.getDefaultInstance(), this::expand)
                 .serve("CreateSnapshot", Csi.CreateSnapshotRequest.getDefaultInstance(), snapshots::create)
@@ -84,23 +94,28 @@ record Controller(MountHost host) {
             if (!volume.mountable()) {
                 throw rejection(Status.FAILED_PRECONDITION, NOT_MOUNTABLE);
             }
-            if (volume.holder() != null && !volume.holder().equals(node)) {
-                throw rejection(
-                        Status.FAILED_PRECONDITION,
-                        "the volume %s is published on %s; unpublish it there first".formatted(id, volume.holder()));
+            if (volume.holder() != null && !Volumes.publishedNode(volume).equals(Optional.of(node))) {
+                throw rejection(Status.FAILED_PRECONDITION, Volumes.describeHolder(volume));
             }
-            var _ = host.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(id, node, false));
+            var _ = host.call(ClaimCalls.CLAIM, new ClaimCalls.Claim(id, node, false, owner(volume)));
             return Rpc.EMPTY;
         });
+    }
+
+    /// Returns null for a service of an earlier release, which would reject the argument.
+    private static @Nullable ClaimOwner owner(Inventory.Volume volume) {
+        return volume.admitted() == null ? null : ClaimOwner.ORCHESTRATOR;
     }
 
     /// The orchestrator has either unstaged the volume or given up on the node, so the release is forced.
     private Csi.Empty unpublish(Csi.ReleaseRequest request) throws IOException, InterruptedException {
         String id = required("volume_id", request.getVolumeId());
         return Rpc.inTurn(Ids.withoutSource(id), () -> {
-            String holder = Volumes.find(host, id).map(Inventory.Volume::holder).orElse(null);
+            Optional<Inventory.Volume> volume = Volumes.find(host, id);
+            String holder = volume.flatMap(Volumes::publishedNode).orElse(null);
             if (holder != null && List.of("", holder).contains(request.getNodeId())) {
-                var _ = host.call(ClaimCalls.RELEASE, new ClaimCalls.Release(id, holder, true));
+                var _ = host.call(
+                        ClaimCalls.RELEASE, new ClaimCalls.Release(id, holder, true, owner(volume.orElseThrow())));
             }
             return Rpc.EMPTY;
         });
@@ -138,9 +153,17 @@ record Controller(MountHost host) {
                 Inventory.Volume::name,
                 request);
         Csi.VolumeList.Builder list = Csi.VolumeList.newBuilder().setNextToken(page.nextToken());
-        page.entries()
-                .forEach(it -> list.addEntries(Csi.VolumeEntry.newBuilder().setVolume(Volumes.describe(it))));
+        page.entries().forEach(it -> list.addEntries(describe(it)));
         return list.build();
+    }
+
+    private static Csi.VolumeEntry describe(Inventory.Volume volume) {
+        return Csi.VolumeEntry.newBuilder()
+                .setVolume(Volumes.describe(volume))
+                .setStatus(Csi.VolumeEntry.Status.newBuilder()
+                        .addAllPublishedNodeIds(
+                                Volumes.publishedNode(volume).stream().toList()))
+                .build();
     }
 
     private Csi.CapacityResponse capacity(Csi.CapacityRequest request) throws IOException, InterruptedException {

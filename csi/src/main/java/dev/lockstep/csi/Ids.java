@@ -2,6 +2,7 @@ package dev.lockstep.csi;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.csi.wire.Csi;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
@@ -13,7 +14,7 @@ import java.util.regex.Pattern;
 /// The ID of a volume is its name in the cluster, and that of a snapshot is `VOLUME@NAME`.
 final class Ids {
     /// Keeps a request from adopting a volume or a snapshot that the operator has created.
-    private static final String PREFIX = "csi-";
+    private static final String PREFIX = ClaimOwner.CSI_PREFIX;
 
     /// A name that is used as it is. It has no dot, and leaves room for the prefix and the mark of a source.
     private static final Pattern PLAIN = Pattern.compile("[A-Za-z0-9_-]{1,45}");

@@ -6,13 +6,14 @@ import static dev.lockstep.csi.Rpc.required;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.mount.FileSystem;
 import dev.lockstep.cluster.mount.MountCalls;
 import dev.lockstep.cluster.mount.MountCalls.Attachment;
 import dev.lockstep.cluster.mount.MountHost;
-import dev.lockstep.cluster.mount.Programs;
+import dev.lockstep.cluster.mount.MountPoint;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.csi.wire.Csi;
 import dev.lockstep.csi.wire.Csi.VolumeCapability.Mode;
@@ -25,7 +26,6 @@ import java.nio.file.LinkOption;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Optional;
-import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -35,6 +35,7 @@ record Node(MountHost host) {
     private static final int STAGE_UNSTAGE_VOLUME = 1;
     private static final int GET_VOLUME_STATS = 2;
     private static final int EXPAND_VOLUME = 3;
+    private static final int VOLUME_CONDITION = 4;
     private static final int SINGLE_NODE_MULTI_WRITER = 5;
 
     ServerServiceDefinition service() {
@@ -42,7 +43,11 @@ record Node(MountHost host) {
                 .answer(
                         "NodeGetCapabilities",
                         Rpc.capabilities(
-                                STAGE_UNSTAGE_VOLUME, GET_VOLUME_STATS, EXPAND_VOLUME, SINGLE_NODE_MULTI_WRITER))
+                                STAGE_UNSTAGE_VOLUME,
+                                GET_VOLUME_STATS,
+                                EXPAND_VOLUME,
+                                VOLUME_CONDITION,
+                                SINGLE_NODE_MULTI_WRITER))
                 .answer(
                         "NodeGetInfo",
                         Csi.NodeInfo.newBuilder()
@@ -76,22 +81,21 @@ record Node(MountHost host) {
         return Files.exists(parent) ? parent.toRealPath().resolve(path.getFileName()) : path;
     }
 
+    private static MountPoint mountPoint(Path path) {
+        return new MountPoint(path, ClaimOwner.ORCHESTRATOR);
+    }
+
     private <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
         try (Connection server = host.connect()) {
             return server.call(call, arguments);
         }
     }
 
-    /// @param target a volume, or the path of a device
-    private Optional<Attachment> find(String target) throws IOException, InterruptedException {
-        return host.mayHaveDevices()
-                ? Stream.of(call(MountCalls.FIND, new MountCalls.Find(target))).findFirst()
-                : Optional.empty();
-    }
-
-    /// An ID that is a path or a snapshot must not select another mapping.
+    /// An ID that is a path or a snapshot must not select another mapping, and none selects the operator's.
     private Optional<Attachment> findVolume(String id) throws IOException, InterruptedException {
-        return MountCalls.isVolume(id) ? find(id) : Optional.empty();
+        return MountCalls.isVolume(id)
+                ? host.find(id).filter(it -> it.owner() != ClaimOwner.OPERATOR)
+                : Optional.empty();
     }
 
     private Csi.Empty stage(Csi.StageRequest request) throws IOException, InterruptedException {
@@ -112,7 +116,7 @@ record Node(MountHost host) {
         });
     }
 
-    /// Stages a volume unless it is staged. A failed device that no workload has any more is replaced.
+    /// Stages a volume unless it is staged. A failed device or file system that no workload has any more is replaced.
     private Device stage(String id, Path staging, Csi.VolumeCapability capability)
             throws IOException, InterruptedException {
         Attachment present = findVolume(id).orElse(null);
@@ -122,7 +126,7 @@ record Node(MountHost host) {
         }
         if (present != null) {
             requireCompatible(new Device(present.device()), staging, capability);
-        } else if (!host.name().equals(Volumes.require(host, id).holder())) {
+        } else if (!Volumes.publishedNode(Volumes.require(host, id)).equals(Optional.of(host.name()))) {
             throw rejection(
                     Status.FAILED_PRECONDITION,
                     "the volume %s is not published on %s; publish it there first".formatted(id, host.name()));
@@ -212,6 +216,7 @@ record Node(MountHost host) {
                     && (present.directories().isEmpty() || present.directories().contains(staging.toString()))) {
                 detach(present, staging);
             }
+            mountPoint(staging).release();
         });
     }
 
@@ -226,7 +231,8 @@ record Node(MountHost host) {
                                     present.source(),
                                     present.failure() == null
                                             ? ""
-                                            : ", whose device has failed because %s,".formatted(present.failure()),
+                                            : ", whose file system or device has failed because %s,"
+                                                    .formatted(present.failure()),
                                     others.getFirst().path()));
         }
         var _ = call(MountCalls.DETACH, new MountCalls.Detach(present.source(), true, false));
@@ -274,7 +280,9 @@ record Node(MountHost host) {
             } else {
                 Files.createDirectories(target);
             }
-            Device.bind(capability.hasBlock() ? Path.of(device.path()) : staging, target, readOnly);
+            mountPoint(target)
+                    .cover(() ->
+                            Device.bind(capability.hasBlock() ? Path.of(device.path()) : staging, target, readOnly));
         });
     }
 
@@ -286,12 +294,14 @@ record Node(MountHost host) {
             MountTable.Entry mount = MountTable.top(target).orElse(null);
             if (mount != null) {
                 // The node of a device that was removed by hand may now lead to another volume, and must go.
-                Optional<Attachment> owner = mount.showsNode() ? Optional.empty() : find(mount.devicePath());
-                if (owner.filter(it -> !it.source().equals(id)).isPresent()) {
+                Optional<Attachment> owner = mount.showsNode() ? Optional.empty() : host.find(mount.devicePath());
+                if (owner.filter(it -> !it.source().equals(id) || it.owner() == ClaimOwner.OPERATOR)
+                        .isPresent()) {
                     return;
                 }
-                Programs.run("umount", "-i", "-c", target.toString());
+                FileSystem.unmountPath(mount, false);
             }
+            mountPoint(target).release();
             // What the driver has created is empty.
             if (Files.isRegularFile(target, LinkOption.NOFOLLOW_LINKS) && Files.size(target) > 0) {
                 throw new IOException("cannot remove %s: the file has data; move it away".formatted(target));
@@ -318,14 +328,33 @@ record Node(MountHost host) {
     }
 
     private Csi.VolumeStats stats(Csi.PathRequest request) throws IOException, InterruptedException {
-        Attachment present = require(request.getVolumeId(), request.getPath(), request.getStagingTargetPath());
-        return present.directories().isEmpty()
+        String id = required("volume_id", request.getVolumeId());
+        String path = request.getPath();
+        if (path.startsWith("/") && mountPoint(resolve("volume_path", path)).lacksVolume()) {
+            return abnormal("the volume is no longer mounted on " + path);
+        }
+        Attachment present = require(id, path, request.getStagingTargetPath());
+        if (present.failure() != null) {
+            return abnormal("the file system or the device has failed, because " + present.failure());
+        }
+        Csi.VolumeStats.Builder stats = present.directories().isEmpty()
                 ? Csi.VolumeStats.newBuilder()
                         .addUsage(Csi.VolumeStats.Usage.newBuilder()
                                 .setUnit(Csi.VolumeStats.Unit.BYTES)
                                 .setTotal(new Device(present.device()).sizeBytes()))
-                        .build()
-                : Device.usage(Path.of(request.getPath()));
+                : Device.usage(Path.of(path)).toBuilder();
+        return stats.setVolumeCondition(Csi.VolumeStats.Condition.newBuilder().setMessage("no failure is known"))
+                .build();
+    }
+
+    /// The kubelet discards a response without a usage, and with it the condition.
+    private static Csi.VolumeStats abnormal(String cause) {
+        return Csi.VolumeStats.newBuilder()
+                .addUsage(Csi.VolumeStats.Usage.newBuilder().setUnit(Csi.VolumeStats.Unit.BYTES))
+                .setVolumeCondition(Csi.VolumeStats.Condition.newBuilder()
+                        .setAbnormal(true)
+                        .setMessage(cause + "; delete all pods or tasks that use the volume"))
+                .build();
     }
 
     private Csi.Int64Value expand(Csi.NodeExpandRequest request) throws IOException, InterruptedException {

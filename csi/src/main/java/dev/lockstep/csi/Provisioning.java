@@ -158,7 +158,7 @@ record Provisioning(MountHost host, Snapshots snapshots) {
 
     private Optional<String> obstacleToDeletion(Inventory.Volume volume) throws IOException, InterruptedException {
         if (volume.holder() != null) {
-            return Optional.of("it is published on %s; unpublish it first".formatted(volume.holder()));
+            return Optional.of(Volumes.describeHolder(volume));
         }
         if (!volume.mountable()) {
             return Optional.of("it is read-only or belongs to a guest; use `lockstep volume delete`");

@@ -2,6 +2,7 @@ package dev.lockstep.csi;
 
 import static dev.lockstep.csi.Rpc.rejection;
 
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.mount.MountHost;
 import dev.lockstep.cluster.volume.Inventory;
@@ -41,6 +42,19 @@ final class Volumes {
                 .orElseThrow(() -> rejection(
                         Status.NOT_FOUND,
                         "there is no volume %s; see `lockstep volume list`".formatted(Names.quote(id))));
+    }
+
+    /// Returns the node on which a volume is published. The operator's claim does not publish it.
+    static Optional<String> publishedNode(Inventory.Volume volume) {
+        return Optional.ofNullable(volume.holder()).filter(_ -> volume.admits(ClaimOwner.ORCHESTRATOR));
+    }
+
+    /// Returns the cause and the remedy for a call that the volume's holder prevents.
+    static String describeHolder(Inventory.Volume volume) {
+        return publishedNode(volume).isPresent()
+                ? "the volume %s is published on %s; unpublish it there first".formatted(volume.name(), volume.holder())
+                : "the operator has claimed it: "
+                        + ClaimOwner.OPERATOR.describe(volume.name(), String.valueOf(volume.holder()));
     }
 
     static Csi.Volume.Builder describe(Inventory.Volume volume) {

@@ -5,10 +5,8 @@ import static dev.lockstep.it.CsiNode.EMPTY;
 import static dev.lockstep.it.CsiNode.FILES;
 import static dev.lockstep.it.CsiNode.capability;
 import static dev.lockstep.it.CsiNode.volume;
-import static io.grpc.Status.Code.ABORTED;
 import static io.grpc.Status.Code.ALREADY_EXISTS;
 import static io.grpc.Status.Code.FAILED_PRECONDITION;
-import static io.grpc.Status.Code.INVALID_ARGUMENT;
 import static io.grpc.Status.Code.NOT_FOUND;
 import static io.grpc.Status.Code.OUT_OF_RANGE;
 import static io.grpc.Status.Code.RESOURCE_EXHAUSTED;
@@ -26,7 +24,7 @@ import dev.lockstep.csi.wire.Csi.VolumeCapability.Mode;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
+import java.io.UncheckedIOException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -35,6 +33,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import org.jspecify.annotations.Nullable;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.MethodOrderer;
@@ -45,8 +44,8 @@ import org.junit.jupiter.api.TestMethodOrder;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 
-/// The CSI drivers of two hosts of a real cluster: the specification's status codes, and the volumes' data. Each call
-/// that succeeds is sent twice.
+/// The CSI drivers of two hosts of a real cluster: the calls that need a kernel, and the volumes' data. Each call
+/// that succeeds is sent twice. The cluster has one host until a test needs more.
 @NeedsRoot
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 @TestMethodOrder(MethodOrderer.OrderAnnotation.class)
@@ -65,26 +64,44 @@ class CsiIT {
 
     private ProcessCluster cluster;
     private CsiNode alpha;
-    private CsiNode bravo;
+    private @Nullable CsiNode bravo;
+    private Path directory;
+    private String join;
 
     @RegisterExtension
-    final Stages stages = new Stages(() -> System.out.println(alpha.logs() + bravo.logs() + cluster));
+    final Stages stages =
+            new Stages(() -> System.out.println(alpha.logs() + (bravo == null ? "" : bravo.logs()) + cluster));
 
     @BeforeAll
     void start(@TempDir Path temporary) throws IOException {
         cluster = new ProcessCluster(temporary);
-        CsiNode.setUp(cluster);
+        directory = temporary;
+        join = CsiNode.startFirstHost(cluster);
+        cluster.awaitHealthy("alpha", 1);
         alpha = new CsiNode(temporary, cluster, "alpha");
-        bravo = new CsiNode(temporary, cluster, "bravo");
         alpha.startDriver();
-        bravo.startDriver();
+    }
+
+    private CsiNode bravo() {
+        if (bravo == null) {
+            try {
+                CsiNode.addHosts(cluster, join);
+                bravo = new CsiNode(directory, cluster, "bravo");
+            } catch (IOException e) {
+                throw new UncheckedIOException(e);
+            }
+            bravo.startDriver();
+        }
+        return bravo;
     }
 
     @AfterAll
     void stop() throws IOException {
         try (ProcessCluster _ = cluster;
                 CsiNode _ = alpha) {
-            bravo.close();
+            if (bravo != null) {
+                bravo.close();
+            }
         }
     }
 
@@ -117,6 +134,11 @@ class CsiIT {
         return Csi.PathRequest.newBuilder().setVolumeId(id).setPath(path);
     }
 
+    /// Requests a replica on each host.
+    private Csi.CreateVolumeRequest.Builder dataVolume(String name, long mebibytes, Csi.VolumeCapability capability) {
+        return volume(name, mebibytes, capability).putParameters("replicas", bravo == null ? "1" : "3");
+    }
+
     /// Makes a volume appear at /run/pod.
     private static void attach(CsiNode node, String id, Csi.VolumeCapability capability) {
         node.call(CLAIM, node.claim(id));
@@ -132,7 +154,7 @@ class CsiIT {
         node.run("test ! -e /run/pod; rmdir /run/" + id);
     }
 
-    private void expand(String id, long mebibytes) {
+    private void expand(CsiNode controller, String id, long mebibytes) {
         Csi.CapacityRange range =
                 Csi.CapacityRange.newBuilder().setRequiredBytes(mebibytes << 20).build();
         Csi.NodeExpandRequest.Builder onNode = Csi.NodeExpandRequest.newBuilder()
@@ -140,7 +162,8 @@ class CsiIT {
                 .setVolumePath("/run/pod")
                 .setCapacityRange(range);
         assertFails(OUT_OF_RANGE, "Node/NodeExpandVolume", onNode);
-        assertTrue(bravo.call(
+        assertTrue(controller
+                .call(
                         "Controller/ControllerExpandVolume",
                         Csi.ExpandRequest.newBuilder().setVolumeId(id).setCapacityRange(range),
                         Csi.ExpandResponse.getDefaultInstance())
@@ -158,78 +181,38 @@ class CsiIT {
                 >> 20;
     }
 
-    private Csi.CapacityResponse capacity(String replicas) {
-        return alpha.send(
-                "Controller/GetCapacity",
-                Csi.CapacityRequest.newBuilder().putParameters("replicas", replicas),
-                Csi.CapacityResponse.getDefaultInstance());
+    private Csi.VolumeStats.Condition condition(String id) {
+        return alpha.send(STATS, at(id, "/run/pod"), Csi.VolumeStats.getDefaultInstance())
+                .getVolumeCondition();
+    }
+
+    private void assertRejected(String text, String command) {
+        Peer.Result result = alpha.attempt(command);
+        assertNotEquals(0, result.exit(), result::toString);
+        assertTrue(result.errors().contains(text), result::toString);
+    }
+
+    private void assertReported(String id, String text) {
+        String attention = cluster.status("alpha").path("attention").toString();
+        assertTrue(attention.contains(text + "; delete all pods"), attention);
+        assertTrue(condition(id).getAbnormal());
+    }
+
+    /// Replaces the pod as the kubelet does, without unstaging its volume.
+    private void replacePod(String id, Csi.VolumeCapability capability) {
+        alpha.call(UNPUBLISH, at(id, "/run/pod"));
+        alpha.call(PUBLISH, target(id, "/run/pod", capability));
+        alpha.run("grep kept /run/pod/data; touch /run/pod/new");
+        assertFalse(condition(id).getAbnormal());
     }
 
     @Test
     @Order(1)
-    void incomplete_and_impossible_requests_get_the_specified_codes() throws IOException {
-        // The driver does not declare the secrets, which are a map in field 3.
-        byte[] secrets = "\032\016\012\010password\022\002pw".getBytes(StandardCharsets.US_ASCII);
-        alpha.call(RELEASE, id("absent").mergeFrom(secrets));
-        for (String method : List.of(
-                CREATE,
-                DELETE,
-                CLAIM,
-                RELEASE,
-                STAGE,
-                UNSTAGE,
-                PUBLISH,
-                UNPUBLISH,
-                STATS,
-                "Node/NodeExpandVolume",
-                "Controller/ValidateVolumeCapabilities",
-                "Controller/ControllerExpandVolume",
-                "Controller/CreateSnapshot",
-                "Controller/DeleteSnapshot")) {
-            assertFails(INVALID_ARGUMENT, method, EMPTY.toBuilder());
-        }
-        for (Mode mode :
-                List.of(Mode.MULTI_NODE_MULTI_WRITER, Mode.MULTI_NODE_SINGLE_WRITER, Mode.MULTI_NODE_READER_ONLY)) {
-            assertFails(INVALID_ARGUMENT, CREATE, volume("v", 8, capability(mode, "")));
-        }
-        assertFails(INVALID_ARGUMENT, CREATE, volume("v", 8, capability(Mode.SINGLE_NODE_WRITER, "vfat")));
-        Map.of("replicas", "6", "replica", "2", "iops", "1", "bandwidth", "fast")
-                .forEach((key, value) -> assertFails(
-                        INVALID_ARGUMENT, CREATE, volume("v", 8, FILES).putParameters(key, value)));
-        assertFails(RESOURCE_EXHAUSTED, CREATE, volume("v", 8, FILES).putParameters("replicas", "4"));
-        assertFails(RESOURCE_EXHAUSTED, CREATE, volume("v", 1L << 36, FILES));
-        assertFails(
-                OUT_OF_RANGE,
-                CREATE,
-                volume("v", 8, XFS)
-                        .setCapacityRange(Csi.CapacityRange.newBuilder().setLimitBytes(8 << 20)));
-        assertEquals(0, capacity("4").getAvailableCapacity());
-        assertTrue(capacity("1").getAvailableCapacity() > 2 * capacity("3").getAvailableCapacity());
-        for (String absent : List.of("absent", "absent@x", "../\0 ü")) {
-            alpha.call(DELETE, id(absent));
-            alpha.call("Controller/DeleteSnapshot", id(absent));
-            alpha.call(RELEASE, alpha.claim(absent));
-            alpha.call(UNSTAGE, at(absent, "/run/none"));
-            alpha.call(UNPUBLISH, at(absent, "/run/none"));
-            assertFails(NOT_FOUND, CLAIM, alpha.claim(absent));
-            assertFails(NOT_FOUND, STAGE, staging(absent, FILES).setStagingTargetPath("/run/none"));
-            assertFails(NOT_FOUND, STATS, at(absent, "some/path"));
-            Csi.ContentSource.Builder source = Csi.ContentSource.newBuilder();
-            assertFails(NOT_FOUND, CREATE, volume("v", 8, FILES).setVolumeContentSource(source.setVolume(id(absent))));
-            assertFails(
-                    NOT_FOUND, CREATE, volume("v", 8, FILES).setVolumeContentSource(source.setSnapshot(id(absent))));
-        }
-        assertFails(
-                ABORTED, "Controller/ListVolumes", Csi.ListRequest.newBuilder().setStartingToken("invalid"));
-    }
-
-    @Test
-    @Order(2)
     void simultaneous_calls_on_two_drivers_create_one_volume_for_each_name() throws Exception {
         List<String> names = List.of("plain", "ü/ @".repeat(25) + "1", "ü/ @".repeat(25) + "2");
         List<Callable<String>> calls = new ArrayList<>();
         for (String name : names) {
-            for (CsiNode node : List.of(alpha, alpha, bravo)) {
+            for (CsiNode node : List.of(alpha, alpha, bravo())) {
                 calls.add(() -> node.create(volume(name, 8, BLOCK)
                         .putAllParameters(Map.of("replicas", "2", "iops", "500", "bandwidth", "10Mi"))));
             }
@@ -246,19 +229,6 @@ class CsiIT {
         assertEquals(
                 "{\"iops\":500,\"bytesPerSecond\":10485760}",
                 cluster.status("alpha").path("volumes").path(0).path("limits").toString());
-        assertFails(ALREADY_EXISTS, CREATE, volume("plain", 8, BLOCK));
-        assertFails(
-                ALREADY_EXISTS,
-                CREATE,
-                volume("plain", 9, BLOCK).putAllParameters(Map.of("iops", "500", "bandwidth", "10M")));
-        Csi.ValidateRequest.Builder validate =
-                Csi.ValidateRequest.newBuilder().setVolumeId("csi-plain").addVolumeCapabilities(FILES);
-        String method = "Controller/ValidateVolumeCapabilities";
-        assertTrue(alpha.call(method, validate, Csi.ValidateResponse.getDefaultInstance())
-                .hasConfirmed());
-        validate.addVolumeCapabilities(capability(Mode.MULTI_NODE_MULTI_WRITER, ""));
-        assertFalse(alpha.call(method, validate, Csi.ValidateResponse.getDefaultInstance())
-                .hasConfirmed());
         // A deletion between two pages skips nothing.
         Csi.ListRequest.Builder list = Csi.ListRequest.newBuilder().setMaxEntries(1);
         for (String expected : created) {
@@ -271,25 +241,18 @@ class CsiIT {
     }
 
     @Test
-    @Order(3)
+    @Order(2)
     void a_block_device_is_published_writable_or_read_only_and_grows() {
         String id = alpha.create(volume("block", 8, BLOCK));
-        assertFails(FAILED_PRECONDITION, STAGE, staging(id, BLOCK));
-        assertFails(NOT_FOUND, CLAIM, alpha.claim(id).setNodeId("zulu"));
+
         attach(alpha, id, BLOCK);
         alpha.run("test -b /run/pod; echo raw | dd of=/run/pod conv=fsync");
-        assertTrue(alpha.attempt("lockstep volume unmap " + id).errors().contains("still in use"));
+        assertRejected("for an orchestrator", "lockstep volume unmap " + id);
         assertFails(ALREADY_EXISTS, STAGE, staging(id, FILES));
         assertFails(FAILED_PRECONDITION, UNSTAGE, at(id, "/run/" + id));
         assertFails(
                 FAILED_PRECONDITION, PUBLISH, target(id, "/run/reader", BLOCK).setReadonly(true));
-        assertFails(
-                OUT_OF_RANGE,
-                "Controller/ControllerExpandVolume",
-                Csi.ExpandRequest.newBuilder()
-                        .setVolumeId(id)
-                        .setCapacityRange(Csi.CapacityRange.newBuilder().setRequiredBytes(1L << 46)));
-        expand(id, 16);
+        expand(bravo(), id, 16);
         assertEquals(16, totalMebibytes(id));
         alpha.call(UNPUBLISH, at(id, "/run/pod"));
         alpha.call(PUBLISH, target(id, "/run/pod", BLOCK).setReadonly(true));
@@ -315,32 +278,30 @@ class CsiIT {
     }
 
     @Test
-    @Order(4)
+    @Order(3)
     void a_file_system_outlasts_the_driver_and_grows() {
-        String id = alpha.create(volume("db", 300, XFS));
+        String id = alpha.create(dataVolume("db", 300, XFS));
         attach(alpha, id, XFS);
         alpha.killDriver();
         alpha.run("echo first >/run/pod/data; sync /run/pod/data");
         alpha.startDriver();
-        assertFails(FAILED_PRECONDITION, CLAIM, bravo.claim(id));
-        assertFails(FAILED_PRECONDITION, DELETE, id(id));
+
         assertFails(FAILED_PRECONDITION, STAGE, staging(id, XFS).setStagingTargetPath("/run/second"));
         alpha.call(UNSTAGE, at(id, "/run/second"));
         assertFails(ALREADY_EXISTS, PUBLISH, target(id, "/run/pod", XFS).setReadonly(true));
         assertFails(
                 FAILED_PRECONDITION, PUBLISH, target(id, "/run/other", capability(Mode.SINGLE_NODE_SINGLE_WRITER, "")));
-        alpha.call(RELEASE, bravo.claim(id));
         alpha.call(UNPUBLISH, at("another", "/run/pod"));
         alpha.call(PUBLISH, target(id, "/run/other", XFS).setReadonly(true));
         alpha.run("grep first /run/other/data; touch /run/pod/data; ! touch /run/other/data");
         alpha.call(UNPUBLISH, at(id, "/run/other"));
         assertFails(NOT_FOUND, STATS, at(id, "/run/other"));
-        expand(id, 500);
+        expand(alpha, id, 500);
         assertTrue(totalMebibytes(id) > 400);
     }
 
     @Test
-    @Order(5)
+    @Order(4)
     void snapshots_and_volumes_are_the_sources_of_new_volumes() {
         Csi.CreateSnapshotRequest.Builder take =
                 Csi.CreateSnapshotRequest.newBuilder().setName("snap 1").setSourceVolumeId("csi-db");
@@ -367,9 +328,9 @@ class CsiIT {
                         .getEntriesList());
         Map.of(restored, "grep first data; (($(df -m --output=size . | tail -n 1) > 600))", clone, "grep second data")
                 .forEach((id, check) -> {
-                    attach(bravo, id, FILES);
-                    bravo.run("cd /run/pod; " + check);
-                    detach(bravo, id);
+                    attach(bravo(), id, FILES);
+                    bravo().run("cd /run/pod; " + check);
+                    detach(bravo(), id);
                     alpha.call(DELETE, id(id));
                 });
         // A driver that is killed while it creates the clone leaves this snapshot.
@@ -391,27 +352,119 @@ class CsiIT {
     }
 
     @Test
-    @Order(6)
+    @Order(5)
     void a_volume_is_taken_from_a_node_that_is_cut_off_and_later_returns_to_it() {
         String id = "csi-db";
-        attach(bravo, id, FILES);
-        bravo.run("echo third >/run/pod/data; sync /run/pod/data");
+        attach(bravo(), id, FILES);
+        bravo().run("echo third >/run/pod/data; sync /run/pod/data");
         cluster.killService("bravo");
-        alpha.call(RELEASE, bravo.claim(id));
+        alpha.call(RELEASE, bravo().claim(id));
         attach(alpha, id, FILES);
         alpha.run("grep third /run/pod/data; echo fourth >/run/pod/data");
         detach(alpha, id);
         cluster.start("bravo");
         assertNotEquals(
-                0, bravo.attempt("echo stale | dd of=/run/pod/data conv=fsync").exit());
+                0,
+                bravo().attempt("echo stale | dd of=/run/pod/data conv=fsync").exit());
         // The kubelet has missed the move, so it replaces the pod without unstaging the volume.
         await().atMost(ProcessCluster.TIMEOUT)
                 .ignoreException(StatusRuntimeException.class)
-                .untilAsserted(() -> alpha.call(CLAIM, bravo.claim(id)));
-        bravo.call(UNPUBLISH, at(id, "/run/pod"));
-        bravo.call(PUBLISH, target(id, "/run/pod", FILES));
-        bravo.run("grep fourth /run/pod/data");
-        detach(bravo, id);
+                .untilAsserted(() -> alpha.call(CLAIM, bravo().claim(id)));
+        bravo().call(UNPUBLISH, at(id, "/run/pod"));
+        bravo().call(PUBLISH, target(id, "/run/pod", FILES));
+        bravo().run("grep fourth /run/pod/data");
+        detach(bravo(), id);
         alpha.call(DELETE, id(id));
+    }
+
+    private String startPod(String name, Csi.VolumeCapability capability) {
+        String id = alpha.create(dataVolume(name, 32, capability));
+        attach(alpha, id, capability);
+        alpha.run("echo kept >/run/pod/data; sync -f /run/pod/data");
+        return id;
+    }
+
+    @Test
+    @Order(6)
+    void the_next_pod_gets_a_new_mount_of_a_failed_file_system() {
+        String id = startPod("xfs", XFS);
+        alpha.run("xfs_io -x -c shutdown /run/pod");
+        assertReported(id, "xfs has shut down");
+        assertFails(FAILED_PRECONDITION, PUBLISH, target(id, "/run/other", XFS));
+        replacePod(id, XFS);
+        detach(alpha, id);
+
+        id = startPod("ext4", FILES);
+        // The second option makes ext4 record an error, as a failed request does.
+        for (String option : List.of("ro", "abort")) {
+            alpha.run("mount -o remount,%s /run/%s || :".formatted(option, id));
+            assertTrue(condition(id).getAbnormal());
+            replacePod(id, FILES);
+        }
+        String header = alpha.run("dumpe2fs -h $(findmnt -no SOURCE /run/pod) | tr -s ' '");
+        assertTrue(header.contains("state: clean\n") && header.contains("Reserved block count: 0\n"), header);
+
+        alpha.call(UNPUBLISH, at(id, "/run/pod"));
+        alpha.call(UNSTAGE, at(id, "/run/" + id));
+        String onDevice = "device=$(lockstep volume map csi-ext4 --force); %s; lockstep volume unmap csi-ext4";
+        alpha.run(onDevice.formatted("printf 'clri <2>\\nssv state 2\\n' | debugfs -w $device"));
+        alpha.call(CLAIM, alpha.claim(id));
+        assertFails(Status.Code.UNAVAILABLE, STAGE, staging(id, FILES));
+        alpha.run("grep 'manual repair.*volume map csi-ext4 --force' log/csi");
+        alpha.run(onDevice.formatted("e2fsck -fy $device || (($? == 1))"));
+        attach(alpha, id, FILES);
+        alpha.run("grep -r kept /run/pod");
+        detach(alpha, id);
+    }
+
+    @Test
+    @Order(7)
+    void the_path_of_a_pod_has_its_volume_or_rejects_writes() {
+        String id = startPod("path", FILES);
+        assertRejected("stop its pod", "lockstep volume unmount /run/pod");
+        assertRejected("stop its pod", "lockstep volume mount csi-path /run/mine");
+        alpha.run("grep kept /run/pod/data");
+        alpha.stopMountServer();
+        assertRejected("not permitted", "touch /run/pod/stray");
+        assertReported(id, "the mount server has stopped");
+        alpha.startMountServer();
+        assertReported(id, "the mount server was restarted");
+        replacePod(id, FILES);
+
+        for (String command : List.of(
+                "lockstep volume unmount csi-path --force 3</run/pod/data 2>&1 | grep 'in use by process'",
+                "lockstep volume mount csi-path /run/mine --force; lockstep volume unmount /run/mine; rmdir /run/mine")) {
+            alpha.run(command);
+            assertRejected("not permitted", "touch /run/pod/stray");
+            assertFails(FAILED_PRECONDITION, PUBLISH, target(id, "/run/pod", FILES));
+            alpha.call(CLAIM, alpha.claim(id));
+            replacePod(id, FILES);
+        }
+        detach(alpha, id);
+
+        attach(alpha, id, BLOCK);
+        assertRejected("not permitted", "umount /run/pod; echo stray >/run/pod");
+        detach(alpha, id);
+    }
+
+    @Test
+    @Order(8)
+    void an_unmount_that_fails_names_the_user_and_keeps_all_mounts() {
+        String id = alpha.create(dataVolume("own", 32, FILES));
+        alpha.run("""
+        lockstep volume mount csi-own /run/own --mkfs ext4; mkdir /run/own/part /run/part
+        truncate -s 1M /run/own/part/image; mount --bind -o ro /run/own/part /run/part""");
+        alpha.call(UNSTAGE, at(id, "/run/own"));
+        alpha.call(UNPUBLISH, at(id, "/run/own"));
+        String beside = "%s sleep 600 &>/dev/null & trap 'kill $!; wait' EXIT; await 'grep sleep /proc/$!/comm'; ";
+        String unmount = "lockstep volume unmount csi-own";
+        assertRejected("'sleep'", beside.formatted("env -C /run/own") + unmount);
+        assertRejected("the mount namespace of process", beside.formatted("unshare -m") + unmount);
+        // Only the failure of the second unmount reveals this user.
+        assertRejected(
+                "losetup", "loop=$(losetup -f --show /run/own/part/image); trap 'losetup -d $loop' EXIT; " + unmount);
+        alpha.run("test -f /run/own/part/image; test -f /run/part/image; test ! -w /run/part/image");
+        // The sandbox of a systemd service is such a namespace.
+        alpha.run(beside.formatted("unshare -m --propagation slave") + unmount + "; rmdir /run/own");
     }
 }

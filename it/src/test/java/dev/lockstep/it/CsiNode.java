@@ -47,13 +47,17 @@ final class CsiNode implements AutoCloseable {
                 .redirectError(directory.resolve("errors").toFile())
                 .start();
         assertEquals("ready: " + directory, sandbox.inputReader().readLine());
-        start("mounts", "cluster serve-mounts");
+        startMountServer();
     }
 
-    /// Starts three hosts.
-    static void setUp(ProcessCluster cluster) throws IOException {
-        String join = ProcessCluster.joinCommand(cluster.add(
+    /// Starts a cluster of one host, and returns the command that joins it.
+    static String startFirstHost(ProcessCluster cluster) throws IOException {
+        return ProcessCluster.joinCommand(cluster.add(
                 "alpha", "init --etcd-hosts %s:%d".formatted(cluster.address("alpha"), ProcessCluster.ETCD_PORT)));
+    }
+
+    /// Adds the second and the third host.
+    static void addHosts(ProcessCluster cluster, String join) throws IOException {
         cluster.add("bravo", join);
         cluster.add("charlie", join);
         cluster.awaitHealthy("alpha", 3);
@@ -83,7 +87,20 @@ final class CsiNode implements AutoCloseable {
     }
 
     void killDriver() {
-        run("kill -KILL $(<csi.pid); await '! grep -s State:.[^Z] /proc/$(<csi.pid)/task/*/status | grep State'");
+        end("csi", "KILL");
+    }
+
+    void startMountServer() {
+        start("mounts", "cluster serve-mounts");
+    }
+
+    void stopMountServer() {
+        end("mounts", "TERM");
+    }
+
+    private void end(String log, String signal) {
+        run("pid=$(<%s.pid); kill -%s $pid; await '! grep -s State:.[^Z] /proc/$pid/task/*/status | grep State'"
+                .formatted(log, signal));
     }
 
     Peer.Result attempt(String commands) {

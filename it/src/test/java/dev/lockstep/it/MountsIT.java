@@ -239,6 +239,8 @@ class MountsIT {
                 .collect(Collectors.joining(" "))));
         assertAllCommits(alpha);
         alpha.run("systemctl stop lockstep-mounts");
+        assertRejected("not permitted", alpha, "touch /srv/db/stray");
+        alpha.run(GUIDE.get("lockstep volume unmount /srv/db") + "; rmdir /srv/db");
         bravo.run("e2fsck -fn \"$(%s)\"; %s"
                 .formatted(GUIDE.get("lockstep volume map"), GUIDE.get("lockstep volume unmap")));
     }

@@ -52,7 +52,7 @@ class OrchestratorsIT {
                 .output()
                 .strip();
         cluster = new ProcessCluster(directory);
-        CsiNode.setUp(cluster);
+        CsiNode.addHosts(cluster, CsiNode.startFirstHost(cluster));
     }
 
     @AfterAll

@@ -9,11 +9,13 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.mount.MountCalls;
 import dev.lockstep.cluster.mount.MountHost;
+import dev.lockstep.cluster.mount.MountPoint;
 import dev.lockstep.cluster.mount.MountServer;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.nbd.Address;
@@ -72,7 +74,7 @@ final class MountCommands {
         @Option(
                 names = "--force",
                 description =
-                        "Take the volume from a lost host. The writes that it has not flushed are lost, and its later ones fail.")
+                        "Take the volume from a lost host or an orchestrator. The writes that it has not flushed are lost, and its later ones fail.")
         private boolean force;
 
         @Option(names = "--wait", description = "First wait until the cluster and the volume are available.")
@@ -200,7 +202,7 @@ final class MountCommands {
         @Option(
                 names = "--force",
                 description =
-                        "Wait at most 10 s for the volume. With `unmap`, also release it from a lost host. Writes that were not flushed are lost.")
+                        "Detach it even if it is in use or belongs to an orchestrator, and wait at most 10 s for it. With `unmap`, also release it from a lost host. Writes that were not flushed are lost.")
         private boolean force;
 
         final int detach(boolean unmount) throws IOException, InterruptedException {
@@ -209,7 +211,7 @@ final class MountCommands {
                     : target.contains("/") ? realPath(Path.of(target)) : target;
             MountHost host = host(cluster);
             MountCalls.Attachment[] detached = {};
-            if (host.mayHaveDevices()) {
+            if (force ? host.mayHaveDevices() : isOperators(host, resolved)) {
                 try (Connection server = host.connect()) {
                     detached = server.call(MountCalls.DETACH, new MountCalls.Detach(resolved, unmount, force));
                 }
@@ -217,6 +219,22 @@ final class MountCommands {
             return print(
                     detached,
                     detached.length == 0 ? releaseUnmapped(resolved, force && !unmount) : describe(detached[0]));
+        }
+
+        /// Returns whether the operator has attached something, and rejects what an orchestrator has.
+        private static boolean isOperators(MountHost host, String resolved) throws IOException, InterruptedException {
+            MountCalls.Attachment found = host.find(resolved).orElse(null);
+            if (found == null || found.owner() != ClaimOwner.ORCHESTRATOR) {
+                return found != null;
+            }
+            if (resolved.equals(found.source())
+                    || resolved.equals(found.device())
+                    || found.directories().contains(resolved)) {
+                throw new IOException("cannot detach %s: %s, or pass --force to take it from its workload"
+                        .formatted(resolved, ClaimOwner.ORCHESTRATOR.describeRelease(found.source(), host.name())));
+            }
+            // `umount` runs this command for a directory that it has already unmounted.
+            return false;
         }
 
         private String releaseUnmapped(String resolved, boolean fromLostHost) throws IOException, InterruptedException {
@@ -230,13 +248,18 @@ final class MountCommands {
                 throw new IOException(
                         "cannot unmount %s: it is not the mount of a volume; use `umount`".formatted(target));
             }
+            new MountPoint(Path.of(resolved), ClaimOwner.OPERATOR).release();
             return "%s is not mounted or mapped.".formatted(target);
         }
 
         private static String describe(MountCalls.Attachment detached) {
             if (detached.failure() != null) {
-                System.err.println("warning: the device had failed, because %s; writes that were not flushed are lost"
-                        .formatted(detached.failure()));
+                System.err.println(
+                        "warning: the file system or the device had failed, because %s; writes that were not flushed are lost"
+                                .formatted(detached.failure()));
+            }
+            if (detached.warning() != null) {
+                System.err.println("warning: " + detached.warning());
             }
             return detached.directories().isEmpty()
                     ? "Detached %s.".formatted(detached.source())

@@ -219,6 +219,7 @@ public final class StatusText {
     /// Returns the details of one volume.
     static String of(VolumeStatus volume) {
         List<String> lines = new ArrayList<>(List.of(volumes(List.of(volume)), "", "URI: " + volume.export()));
+        Optional.ofNullable(volume.claimOwner()).ifPresent(it -> lines.add("Claimed by: " + it));
         Optional.ofNullable(volume.sha256()).ifPresent(it -> lines.add("Read-only, with the SHA-256 " + it));
         // The service of an earlier release reports no scrub.
         Optional.ofNullable(volume.scrub()).ifPresent(it -> lines.add("Last scrub: " + scrub(it, volume.sizeBytes())));

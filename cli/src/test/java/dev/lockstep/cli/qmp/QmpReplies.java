@@ -180,7 +180,7 @@ final class QmpReplies {
         replies.put("guest-resize", "Reply: `message` (str).\n");
         replies.put(
                 "volume-claim",
-                "Reply: `volume`, `volumeId`, `id` and `holder` (str), `fenced` (bool), and `former`, an object with the claim (str) of each earlier holder that is still fenced.\n");
+                "Reply: `volume`, `volumeId`, `id`, `holder` and `owner` (str), `ownerOf` (str or null; the `id` unless the owner is only presumed), `fenced` (bool), and `former`, an object with the claim (str) of each earlier holder that is still fenced.\n");
         replies.put("volume-release", "");
         replies.put("volume-grow-mount", "Reply: `mounted` (bool), whether there was a file system to grow.\n");
         replies.put("guest-remove", "Reply: `name` (str), and `state` (str), which is `removed` or `removing`.\n");

@@ -52,6 +52,9 @@ public enum Action {
     RESTORE_VOLUME,
     /// Mount the `volume` again on the `host`, or with `force` on another host.
     REMOUNT_VOLUME,
+    /// Have the orchestrator replace the pods or tasks that use the `volume`; with `force`, declare the `host` lost
+    /// there.
+    REPLACE_WORKLOAD,
     /// On the `host`, or on any host without a member.
     ADD_ETCD("cluster add-etcd"),
     INIT_CLUSTER("cluster init"),

@@ -15,7 +15,6 @@ import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.DomainXml;
@@ -456,7 +455,7 @@ public final class ClusterRestore {
             }
         }
         if (volume.holder() != null) {
-            throw new IOException(VolumeClaim.describe(volume.name(), volume.holder()));
+            throw new IOException(volume.describeClaim());
         }
         if (volume.clients() > 0) {
             throw new IOException("the volume %s has clients. Disconnect them first".formatted(volume.name()));

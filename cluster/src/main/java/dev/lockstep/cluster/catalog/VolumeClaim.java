@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
@@ -16,6 +17,10 @@ import org.jspecify.annotations.Nullable;
 /// @param former the ID of the claim that each earlier holder had. Such a host may have a device with outdated caches,
 ///     so it stays fenced until it has disabled that device and removed itself
 /// @param fenced whether the primary has confirmed the [#writers]
+/// @param owner presumed from the volume's name unless `ownerOf` is the `id`
+/// @param ownerOf the ID of the claim for which the owner was recorded. An earlier release records none, and leaves
+/// both
+///     members unchanged when it passes the claim on
 /// @hidden
 public record VolumeClaim(
         String volume,
@@ -23,7 +28,9 @@ public record VolumeClaim(
         String id,
         @Nullable String holder,
         Map<String, String> former,
-        boolean fenced) {
+        boolean fenced,
+        ClaimOwner owner,
+        @Nullable String ownerOf) {
     private static final String PREFIX = "claims/";
 
     /// A writer that is not a valid name of a host, because an empty set would admit all.
@@ -31,6 +38,12 @@ public record VolumeClaim(
 
     public VolumeClaim {
         former = Sorted.copyOf(former);
+        owner = Objects.equals(id, ownerOf) ? owner : ClaimOwner.presume(volume);
+    }
+
+    /// Returns the predecessor of a volume's first claim.
+    public static VolumeClaim none(VolumeRecord volume) {
+        return new VolumeClaim(volume.name(), volume.id(), "", null, Map.of(), false, ClaimOwner.OPERATOR, null);
     }
 
     public static Collection<VolumeClaim> all(Catalog catalog) {
@@ -41,6 +54,11 @@ public record VolumeClaim(
     public static Optional<VolumeClaim> of(Catalog catalog, String volume) {
         return Optional.ofNullable(catalog.volumes().get(volume))
                 .flatMap(it -> catalog.record(PREFIX + it.id(), VolumeClaim.class));
+    }
+
+    /// Returns the record of a volume that a host holds.
+    public static Optional<VolumeClaim> held(Catalog catalog, String volume) {
+        return of(catalog, volume).filter(it -> it.holder != null);
     }
 
     public static Optional<String> holderOf(Catalog catalog, String volume) {
@@ -58,22 +76,32 @@ public record VolumeClaim(
 
     /// Rejects a volume that a host holds, whether or not that host responds.
     public static void requireNoHolder(Catalog catalog, String volume) throws IOException {
-        Optional<String> holder = holderOf(catalog, volume);
-        if (holder.isPresent()) {
-            throw new IOException(describe(volume, holder.get()));
+        Optional<VolumeClaim> claim = held(catalog, volume);
+        if (claim.isPresent()) {
+            throw new IOException(claim.get().describe());
         }
     }
 
-    /// Returns the cause and the remedy for an operation that a holder prevents.
-    public static String describe(String volume, String holder) {
-        return "the volume %s is held by %s; run `lockstep volume unmount %1$s` there, or `lockstep volume unmap %1$s --force` if that host is lost"
-                .formatted(volume, holder);
+    /// Returns the cause and the remedy for an operation that the holder prevents.
+    public String describe() {
+        return owner.describe(volume, Objects.requireNonNull(holder));
+    }
+
+    /// Whether it is certain that the claim belongs to another party than this one.
+    public boolean isForeignTo(ClaimOwner party) {
+        return id.equals(ownerOf) && owner != party;
+    }
+
+    /// Whether a party may use the claim without force. A presumed owner never excludes an orchestrator, which also
+    /// attaches volumes with other names, and cannot pass `--force`.
+    public boolean admits(ClaimOwner party) {
+        return party == ClaimOwner.ORCHESTRATOR ? !isForeignTo(party) : owner == party;
     }
 
     /// Returns why the fence of a guest must not replace this one.
     public Optional<String> obstacleToGuest(Catalog catalog) {
         if (holder != null) {
-            return Optional.of(describe(volume, holder));
+            return Optional.of(describe());
         }
         return catalog.presentNames(former::containsKey).stream()
                 .findFirst()
@@ -105,20 +133,24 @@ public record VolumeClaim(
         if (holder != null) {
             earlier.put(holder, id);
         }
-        return new VolumeClaim(volume, volumeId, Names.randomId(), next, earlier, false);
+        return new VolumeClaim(volume, volumeId, Names.randomId(), next, earlier, false, owner, null);
+    }
+
+    public VolumeClaim withOwner(ClaimOwner party) {
+        return new VolumeClaim(volume, volumeId, id, holder, former, fenced, party, id);
     }
 
     public VolumeClaim withoutFormer(String host) {
         Map<String, String> rest = new TreeMap<>(former);
         rest.remove(host);
-        return new VolumeClaim(volume, volumeId, id, holder, rest, fenced && holder != null);
+        return new VolumeClaim(volume, volumeId, id, holder, rest, fenced && holder != null, owner, ownerOf);
     }
 
     /// Returns the edit that follows the primary's confirmation. It deletes a record that fences no host.
     public CatalogEdit confirmation() {
         return holder == null && former.isEmpty()
                 ? new CatalogEdit().delete(key())
-                : new VolumeClaim(volume, volumeId, id, holder, former, true).toEdit();
+                : new VolumeClaim(volume, volumeId, id, holder, former, true, owner, ownerOf).toEdit();
     }
 
     public CatalogEdit toEdit() {

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.claim;
 
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.control.command.Argument;
@@ -20,17 +21,42 @@ public final class ClaimCalls {
             @Argument("The host that is to hold it. The default is this host.") @Nullable
             String to,
 
-            @Argument(value = "Take it from another holder, whose unflushed writes are lost.", otherwise = "false")
-            boolean force) {}
+            @Argument(
+                    value = "Take it from another holder or owner, whose unflushed writes are lost.",
+                    otherwise = "false")
+            boolean force,
+
+            @Argument(
+                    "The party that claims it. The default is the operator; with `to`, no owner is recorded by default.")
+            @Nullable
+            ClaimOwner owner) {
+        public Claim(String name, @Nullable String to, boolean force) {
+            this(name, to, force, null);
+        }
+    }
 
     public record Release(
             @Argument("The volume's name.") String name,
 
-            @Argument("Do nothing unless this host is the holder.") @Nullable
+            @Argument(
+                    "Do nothing unless this host is the holder, or, without `force`, if it holds the volume for another owner.")
+            @Nullable
             String from,
 
-            @Argument(value = "Proceed even if the holder has it mapped, or does not respond.", otherwise = "false")
-            boolean force) {}
+            @Argument(
+                    value =
+                            "Proceed even if the holder has it mapped, does not respond, or holds it for an orchestrator.",
+                    otherwise = "false")
+            boolean force,
+
+            @Argument(
+                    "Do nothing if the claim has another owner, even with `force`. By default the caller is the operator.")
+            @Nullable
+            ClaimOwner owner) {
+        public Release(String name, @Nullable String from, boolean force) {
+            this(name, from, force, null);
+        }
+    }
 
     public record Check(
             @Argument("The volume's name.") String name,
@@ -51,7 +77,7 @@ public final class ClaimCalls {
 
     /// A mapped volume.
     ///
-    /// @param failure why its requests fail; null if they do not
+    /// @param failure why the device or its file system has failed; null if both work
     public record Device(String claim, @Nullable String failure) {}
 
     /// The result of a call on a device.

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.claim;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -69,26 +70,36 @@ public record ClaimCommands(LocalHost host, Obstacles obstacles) {
                     "no primary has fenced the other hosts yet; see `lockstep volume status %s`, and repeat the command"
                             .formatted(name));
         }
+        // After a change of the owner, the host is its own predecessor.
+        if (!await(name, it -> !it.former().containsKey(to), RELEASE_TIMEOUT)) {
+            throw stillFormer(to);
+        }
+    }
+
+    private static IOException stillFormer(String holder) {
+        return new IOException(
+                "%s has not yet disabled its earlier device; check that its service is running, and try again"
+                        .formatted(holder));
     }
 
     private CatalogEdit decide(ClusterView view, ClaimCalls.Claim request, String to) throws IOException {
         VolumeRecord volume = view.volume(request.name());
         HostRecord _ = view.host(to);
-        VolumeClaim last = VolumeClaim.of(view.catalog(), volume.name())
-                .orElseGet(() -> new VolumeClaim(volume.name(), volume.id(), "", null, Map.of(), false));
-        if (to.equals(last.holder())) {
+        VolumeClaim last = VolumeClaim.of(view.catalog(), volume.name()).orElseGet(() -> VolumeClaim.none(volume));
+        // The CSI driver of an earlier release names the host, but no owner.
+        ClaimOwner owner = request.owner() == null && request.to() == null ? ClaimOwner.OPERATOR : request.owner();
+        if (to.equals(last.holder()) && (owner == null || last.admits(owner))) {
             return new CatalogEdit();
         }
         Feature.MOUNTS.require(view);
         if (last.holder() != null && !request.force()) {
-            throw new IOException(
-                    "it is held by %s; run `lockstep volume unmount %s` there, or pass --force if that host is lost"
-                            .formatted(last.holder(), volume.name()));
+            throw new IOException(last.owner().describeRelease(volume.name(), last.holder())
+                    + (last.owner() == ClaimOwner.OPERATOR
+                            ? ", or pass --force if that host is lost"
+                            : ", or pass --force to take it from its workload"));
         }
         if (last.former().containsKey(to)) {
-            throw new IOException(
-                    "%s has not yet disabled its earlier device; check that its service is running, and try again"
-                            .formatted(to));
+            throw stillFormer(to);
         }
         if (volume.origin() != null) {
             throw new IOException("it is still being created; try again when that is complete");
@@ -104,7 +115,8 @@ public record ClaimCommands(LocalHost host, Obstacles obstacles) {
         if (obstacle.isPresent()) {
             throw new IOException(obstacle.get());
         }
-        return last.passTo(to).toEdit();
+        VolumeClaim next = last.passTo(to);
+        return (owner == null ? next : next.withOwner(owner)).toEdit();
     }
 
     /// Rejects a volume with clients that the fence would break, apart from those of its holders.
@@ -141,13 +153,28 @@ public record ClaimCommands(LocalHost host, Obstacles obstacles) {
                 || (request.from() != null && !request.from().equals(holder))) {
             return;
         }
+        ClaimOwner caller = Objects.requireNonNullElse(request.owner(), ClaimOwner.OPERATOR);
+        boolean onlyOwn = request.owner() != null || (request.from() != null && !request.force());
+        if (onlyOwn && claim.isForeignTo(caller)) {
+            return;
+        }
+        if (!onlyOwn && !request.force() && !claim.admits(caller)) {
+            throw new IOException(claim.describe());
+        }
         ClaimCalls.Device[] devices = host.peers()
                 .gather(before.catalog().presentHosts(holder::equals), ClaimCalls.DEVICES, Call.NOTHING)
                 .get(holder);
         if (!request.force()
                 && (devices == null
                         || Stream.of(devices).anyMatch(it -> it.claim().equals(claim.id())))) {
-            throw new IOException(VolumeClaim.describe(name, holder));
+            throw new IOException(claim.describe());
+        }
+        // A presumed owner is reason enough to keep an orchestrator from ending a device that works.
+        if (onlyOwn
+                && claim.owner() != caller
+                && devices != null
+                && Stream.of(devices).anyMatch(it -> it.claim().equals(claim.id()) && it.failure() == null)) {
+            throw new IOException(claim.describe());
         }
         ClusterView _ = host.store()
                 .update(view -> VolumeClaim.of(view.catalog(), name)

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Peers;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.VolumeClaim;
 import java.util.List;
 import java.util.Map;
@@ -39,26 +40,37 @@ public final class ClaimProblems {
     }
 
     private static Optional<Note> note(VolumeClaim claim, String holder, ClaimCalls.Device @Nullable [] devices) {
-        Advice remount = Advice.to(Action.REMOUNT_VOLUME).onVolume(claim.volume());
-        String subject = "the volume %s is held by %s".formatted(claim.volume(), holder);
+        String subject = claim.owner().describeHolder(claim.volume(), holder);
+        boolean orchestrated = claim.owner() == ClaimOwner.ORCHESTRATOR;
+        Advice renew = Advice.to(orchestrated ? Action.REPLACE_WORKLOAD : Action.REMOUNT_VOLUME)
+                .onVolume(claim.volume());
         if (devices == null) {
             return Optional.of(Note.of(
                     subject
-                            + ", which does not report its mounts; wait for that host, or if it is lost, mount the volume elsewhere with --force",
+                            + (orchestrated
+                                    ? ", and that host does not report its mounts; wait for it, or if it is lost, take its node out of service in the orchestrator"
+                                    : ", which does not report its mounts; wait for that host, or if it is lost, mount the volume elsewhere with --force"),
                     Advice.WAIT,
-                    remount.withForce(true).withLoss(true)));
+                    (orchestrated ? renew.onHost(holder) : renew)
+                            .withForce(true)
+                            .withLoss(true)));
         }
         Optional<ClaimCalls.Device> device =
                 Stream.of(devices).filter(it -> it.claim().equals(claim.id())).findFirst();
         if (device.isEmpty()) {
-            return Optional.of(remount.onHost(holder)
-                    .note("%s, but is not mapped there; mount it, or release it with `lockstep volume unmap %s`"
-                            .formatted(subject, claim.volume()))
+            String remedy = orchestrated
+                    ? "unless its pod or task is starting or ending, see the orchestrator's events, and replace it"
+                    : "mount it, or release it with `lockstep volume unmap %s`".formatted(claim.volume());
+            return Optional.of(renew.onHost(holder)
+                    .note(subject + ", but is not mapped there; " + remedy)
                     .asNotice());
         }
+        String remedy = orchestrated
+                ? "delete all pods or tasks that use it, and their replacements get a new mount"
+                : "unmount it, and mount it again";
         return device.map(ClaimCalls.Device::failure)
-                .map(it -> remount.onHost(holder)
-                        .note("%s, where its device has failed: %s; unmount it, and mount it again"
-                                .formatted(subject, it)));
+                .map(it -> renew.onHost(holder)
+                        .note("%s, and its file system or its device has failed: %s; %s"
+                                .formatted(subject, it, remedy)));
     }
 }

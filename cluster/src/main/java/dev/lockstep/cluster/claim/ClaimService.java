@@ -5,6 +5,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.guest.GuestHost;
@@ -62,8 +63,8 @@ public final class ClaimService implements AutoCloseable {
 
     /// Returns why a host refuses ordinary clients of a volume; empty if it admits them.
     public static Optional<String> reservation(Catalog catalog, String volume, String self) {
-        return VolumeClaim.holderOf(catalog, volume)
-                .map(it -> VolumeClaim.describe(volume, it))
+        return VolumeClaim.held(catalog, volume)
+                .map(VolumeClaim::describe)
                 .or(() -> VolumeClaim.of(catalog, volume)
                         .filter(it -> it.former().containsKey(self))
                         .map(_ -> "the volume %s is being released; try again".formatted(volume)));
@@ -85,12 +86,20 @@ public final class ClaimService implements AutoCloseable {
     /// A release trusts an empty list, and a mount server whose socket was deleted still has its devices.
     private ClaimCalls.Device[] listDevices() throws IOException, InterruptedException {
         Optional<ClaimCalls.Device[]> devices = forward(ClaimCalls.DEVICES, Call.NOTHING);
-        if (devices.isEmpty()) {
-            for (String volume : VolumeClaim.heldBy(host.view().catalog(), host.name())) {
-                requireNoClients(volume);
-            }
+        if (devices.isPresent()) {
+            return devices.get();
         }
-        return devices.orElse(new ClaimCalls.Device[0]);
+        Catalog catalog = host.view().catalog();
+        for (String volume : VolumeClaim.heldBy(catalog, host.name())) {
+            requireNoClients(volume);
+        }
+        // A stop releases the operator's claims. The workloads of an orchestrator are left without their volumes.
+        return VolumeClaim.all(catalog).stream()
+                .filter(it -> host.name().equals(it.holder())
+                        && it.owner() == ClaimOwner.ORCHESTRATOR
+                        && server.hasLeftDevices())
+                .map(it -> new ClaimCalls.Device(it.id(), MountServerLink.STOPPED))
+                .toArray(ClaimCalls.Device[]::new);
     }
 
     /// Calls the mount server; the result is empty if none is running.

@@ -4,18 +4,14 @@ import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.unix.Descriptor;
-import dev.lockstep.unix.MountTable;
 import dev.lockstep.unix.Syscall;
 import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.lang.foreign.Arena;
-import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.time.Duration;
-import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -27,13 +23,11 @@ record DeviceNode(String path, String owner) {
 
     private static final int O_EXCL = 0200;
     private static final int EBUSY = 16;
-    private static final int S_IFMT = 0170000;
-    private static final int S_IFBLK = 0060000;
 
     /// Allows for udev, which opens a device briefly after each change.
     private static final Duration BUSY_TIMEOUT = Duration.ofSeconds(3);
 
-    private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
+    private static final Duration POLL_INTERVAL = Duration.ofMillis(200);
     private static final int DIRTY_PERCENT_MAX = 5;
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
 
@@ -53,7 +47,7 @@ record DeviceNode(String path, String owner) {
         }
     }
 
-    private static Path attribute(String device, String name) {
+    static Path attribute(String device, String name) {
         return Path.of("/sys/block").resolve(Path.of(device).getFileName()).resolve(name);
     }
 
@@ -89,23 +83,25 @@ record DeviceNode(String path, String owner) {
         }
     }
 
-    /// Rejects a device that a process or a loop device has open, or that is mounted in any namespace. A bind
-    /// mount of its node counts too, because that would lead to the next volume that receives the number.
+    /// Rejects a device that has other users than the mounts of its file system in this mount namespace.
     void requireUnused() throws IOException, InterruptedException {
-        awaitUnused(() -> hasExclusiveUser()
-                || hasOpenFile()
-                || backsLoopDevice()
-                || MountTable.read().stream().anyMatch(it -> it.devicePath().equals(path)));
+        awaitUnused(() -> (new FileSystem(path).mounts().isEmpty() && hasExclusiveUser())
+                || DeviceUsers.find(path).isPresent());
     }
 
     private void awaitUnused(Task.Work<Boolean> isUsed) throws IOException, InterruptedException {
         for (Deadline deadline = Deadline.after(BUSY_TIMEOUT); isUsed.run(); ) {
             if (!deadline.pause(POLL_INTERVAL)) {
-                throw new IOException(
-                        "%s is still in use; stop the program or the container that has it, or unmount its partitions, and repeat the command"
-                                .formatted(path));
+                throw new IOException("%s is busy: %s".formatted(path, describeUse(path)));
             }
         }
+    }
+
+    /// Returns the cause and the remedy for a busy device.
+    static String describeUse(String path) throws IOException {
+        return "it is still in use by %s; stop or remove each user, and repeat the command"
+                .formatted(DeviceUsers.find(path)
+                        .orElse("the kernel or a hidden process (see `lsblk`, `losetup`, `swapon` and `fuser -m`)"));
     }
 
     private boolean hasExclusiveUser() {
@@ -115,39 +111,6 @@ record DeviceNode(String path, String owner) {
                 new Descriptor((int) result).close();
             }
             return result == -EBUSY;
-        }
-    }
-
-    /// `mount -o offset=` creates such a device, which has no exclusive claim.
-    private boolean backsLoopDevice() throws IOException {
-        try (DirectoryStream<Path> loops = Files.newDirectoryStream(Path.of("/sys/block"), "loop*")) {
-            for (Path loop : loops) {
-                if (at("/dev/" + loop.getFileName()).owner.strip().equals(path)) {
-                    return true;
-                }
-            }
-            return false;
-        }
-    }
-
-    private boolean hasOpenFile() {
-        return ProcessHandle.allProcesses().anyMatch(process -> {
-            try (Stream<Path> links = Files.list(Path.of("/proc/%d/fd".formatted(process.pid())))) {
-                return links.anyMatch(this::leadsHere);
-            } catch (IOException | UncheckedIOException _) {
-                return false;
-            }
-        });
-    }
-
-    /// A container may have the device under another name. Links outside `/dev` are not followed, which could hang.
-    private boolean leadsHere(Path link) {
-        try {
-            return Files.readSymbolicLink(link).startsWith("/dev")
-                    && ((int) Files.getAttribute(link, "unix:mode") & S_IFMT) == S_IFBLK
-                    && Files.getAttribute(link, "unix:rdev").equals(Files.getAttribute(Path.of(path), "unix:rdev"));
-        } catch (IOException _) {
-            return false;
         }
     }
 

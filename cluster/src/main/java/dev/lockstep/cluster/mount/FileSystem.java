@@ -2,11 +2,14 @@ package dev.lockstep.cluster.mount;
 
 import dev.lockstep.unix.MountTable;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /// The file system on a mapped device.
 ///
@@ -14,8 +17,14 @@ import java.util.Set;
 public record FileSystem(String device) {
     static final Set<String> CREATABLE = Set.of("ext4", "xfs");
 
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
+    private static final int REPORT_CHARS_MAX = 500;
+
     /// The exit status of `blkid` if it recognises nothing.
     private static final int NOT_FOUND = 2;
+
+    /// The exit status of `e2fsck` if errors remain. A lower one means that none do.
+    private static final int UNCORRECTED = 4;
 
     /// Thaws when its input ends or after 20 s, so no failure of another process leaves the file system frozen. Its
     /// working directory prevents an unmount meanwhile.
@@ -71,7 +80,7 @@ public record FileSystem(String device) {
         if (type.equals("xfs")) {
             Programs.run("mkfs.xfs", "-q", "-K", "-s", "size=4096", device);
         } else {
-            Programs.run("mkfs.ext4", "-q", "-b", "4096", "-E", "nodiscard,lazy_journal_init", device);
+            Programs.run("mkfs.ext4", "-q", "-b", "4096", "-m", "0", "-E", "nodiscard,lazy_journal_init", device);
         }
     }
 
@@ -82,19 +91,81 @@ public record FileSystem(String device) {
                 "mount", "-i", "-t", type, "-o", first + "," + String.join(",", options), device, directory.toString());
     }
 
-    static void unmount(MountTable.Entry mount) throws IOException, InterruptedException {
-        // The unmount of a peer may have propagated to it.
-        if (!MountTable.read().contains(mount)) {
-            return;
-        }
+    static void requireVisible(MountTable.Entry mount) throws IOException {
         if (!MountTable.isVisible(mount)) {
             throw hidden(mount);
         }
-        try {
-            Programs.run("umount", "-i", "-c", mount.path());
-        } catch (IOException e) {
-            throw new IOException(e.getMessage() + "; stop the programs that use it, and repeat the command", e);
+    }
+
+    /// @param lazily whether to remove even a mount that is in use
+    static void unmount(MountTable.Entry mount, boolean lazily) throws IOException, InterruptedException {
+        // The unmount of a peer may have propagated to it.
+        if (new FileSystem(mount.source())
+                .mounts().stream().noneMatch(it -> it.id().equals(mount.id()))) {
+            return;
         }
+        requireVisible(mount);
+        unmountPath(mount, lazily);
+    }
+
+    /// Unmounts what is on top of a mount's path. A failure names the users of its device.
+    public static void unmountPath(MountTable.Entry mount, boolean lazily) throws IOException, InterruptedException {
+        try {
+            Programs.run("umount", "-i", lazily ? "-cl" : "-c", mount.path());
+        } catch (IOException e) {
+            throw Files.exists(DeviceNode.attribute(mount.devicePath(), "dev"))
+                    ? new IOException(e.getMessage() + "; " + DeviceNode.describeUse(mount.devicePath()), e)
+                    : e;
+        }
+    }
+
+    /// Returns why the mounted file system must be mounted again. It sends no request to the device.
+    ///
+    /// @param needsWrites whether it must be writable even if all its mounts are read-only now
+    Optional<String> failure(boolean needsWrites) throws IOException {
+        List<MountTable.Entry> mounts = mounts();
+        for (MountTable.Entry mount : mounts) {
+            List<String> state = mount.superOptions();
+            if (state.contains("shutdown")
+                    || (CachedInode.of(mount.path()).shutDown() && MountTable.isVisible(mount))) {
+                return Optional.of(mount.type() + " has shut down");
+            }
+            if (needsWrites || !mount.readOnly()) {
+                if (state.contains("ro") || state.contains("emergency_ro")) {
+                    return Optional.of(mount.type() + " has turned read-only");
+                }
+                if (hasCountedErrors()) {
+                    return Optional.of(mount.type() + " has recorded errors");
+                }
+            }
+        }
+        return Optional.empty();
+    }
+
+    private boolean hasCountedErrors() {
+        try {
+            return !Files.readString(Path.of("/sys/fs/ext4")
+                            .resolve(Path.of(device).getFileName())
+                            .resolve("errors_count"))
+                    .startsWith("0");
+        } catch (IOException _) {
+            // It has another type, or has just been unmounted.
+            return false;
+        }
+    }
+
+    /// Makes the safe repairs to an unmounted ext4, and returns the report of `e2fsck` if errors remain.
+    ///
+    /// @param hasErrors false to check it only if the replay of its journal reveals errors
+    Optional<String> repair(boolean hasErrors) throws IOException, InterruptedException {
+        Programs.Result result = Programs.finish(Programs.start("e2fsck", hasErrors ? "-pf" : "-p", device));
+        String output = result.output().replaceAll("\\s+", " ");
+        String report = output.substring(Math.max(0, output.length() - REPORT_CHARS_MAX));
+        LOG.info("e2fsck: {}", report);
+        // The kernel may support features that this e2fsck rejects.
+        return result.status() == UNCORRECTED || (hasErrors && result.status() > UNCORRECTED)
+                ? Optional.of(report)
+                : Optional.empty();
     }
 
     /// Writes and flushes what the kernel has cached for the file system and the device.

@@ -2,11 +2,11 @@ package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.Extent;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.BufferOverlay;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.ByteBudget;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimedDisk;
@@ -18,11 +18,12 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import dev.lockstep.unix.MountTable;
 import java.io.IOException;
-import java.nio.ByteBuffer;
+import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -33,12 +34,7 @@ import org.jspecify.annotations.Nullable;
 
 /// One source on this host, from its claim to its block device. [MountServer] runs one operation on it at a time; the
 /// queries and [#fail] may be called from any thread.
-
 final class Mapping {
-    private static final int CHUNK_BYTES = 1 << 20;
-    private static final int SECTOR_BYTES = 512;
-    private static final int XFS_MAGIC = 0x58465342;
-    private static final int XFS_IN_PROGRESS_OFFSET = 126;
     private static final int OVERLAY_CLUSTER_BYTES = 64 << 10;
     private static final Duration SNAPSHOT_RECONNECT_DELAY = Duration.ofMinutes(5);
 
@@ -62,15 +58,35 @@ final class Mapping {
     private volatile @Nullable BlockDevice disk;
 
     private @Nullable BlockDevice overlay;
+    private @Nullable FormatFilter content;
     private KernelExports.@Nullable Served served;
+
+    /// Whether the latest mount was writable.
+    private volatile boolean mountedWritable;
 
     Mapping(Path stateFile, State state) {
         this.stateFile = stateFile;
         this.state = state;
     }
 
+    /// Returns the mappings that another process has stored in a directory.
+    static List<Mapping> load(Path devices) throws IOException {
+        List<Mapping> all = new ArrayList<>();
+        try (DirectoryStream<Path> files = Files.newDirectoryStream(devices, "*.json")) {
+            for (Path file : files) {
+                RecordJson.tryParse(Files.readString(file), State.class)
+                        .ifPresent(it -> all.add(new Mapping(file, it)));
+            }
+        }
+        return all;
+    }
+
     State state() {
         return state;
+    }
+
+    ClaimOwner owner() {
+        return state.claim().isEmpty() || state.releases() ? ClaimOwner.OPERATOR : ClaimOwner.ORCHESTRATOR;
     }
 
     private Path fuseFile() {
@@ -85,7 +101,8 @@ final class Mapping {
                 StandardCopyOption.ATOMIC_MOVE);
     }
 
-    void recordDirectory(Path directory) throws IOException {
+    void recordMount(Path directory, boolean writable) throws IOException {
+        mountedWritable = writable;
         Set<String> directories = new TreeSet<>(state.directories());
         directories.add(directory.toString());
         store(state.node(), directories);
@@ -134,7 +151,8 @@ final class Mapping {
     }
 
     void createDevice(KernelExports exports) throws IOException, InterruptedException {
-        served = exports.serve(Objects.requireNonNull(overlay == null ? disk : overlay), fuseFile());
+        content = new FormatFilter(Objects.requireNonNull(overlay == null ? disk : overlay));
+        served = exports.serve(content, fuseFile());
         store(served.node(), Set.of());
     }
 
@@ -151,21 +169,44 @@ final class Mapping {
 
     /// Returns the file system of a working device.
     FileSystem fileSystem() throws IOException {
-        String failure = failure();
-        if (failure != null) {
-            throw new IOException("its device has failed, because %s; run `lockstep volume unmount %s` first"
-                    .formatted(failure, state.source()));
-        }
+        reject(deviceFailure());
         return new FileSystem(Objects.requireNonNull(state.node()).path());
     }
 
-    /// Returns why the device's requests fail; null if they do not.
+    /// Rejects a failed device or file system.
+    void requireWorking() throws IOException {
+        reject(failure());
+    }
+
+    private void reject(@Nullable String failure) throws IOException {
+        if (failure != null) {
+            throw new IOException("its file system or its device has failed, because %s; %s first"
+                    .formatted(
+                            failure,
+                            owner() == ClaimOwner.ORCHESTRATOR
+                                    ? "delete all pods or tasks that use it"
+                                    : "run `lockstep volume unmount %s`".formatted(state.source())));
+        }
+    }
+
+    /// Returns why the device or its file system has failed; null if both work.
     @Nullable
     String failure() throws IOException {
+        String failure = deviceFailure();
+        DeviceNode node = state.node();
+        // Only the operator remounts a file system read-only on purpose.
+        return failure != null || node == null
+                ? failure
+                : new FileSystem(node.path())
+                        .failure(mountedWritable && owner() == ClaimOwner.ORCHESTRATOR)
+                        .orElse(null);
+    }
+
+    private @Nullable String deviceFailure() throws IOException {
         if (state.node() == null) {
             return null;
         }
-        return node().isEmpty()
+        return disk != null && node().isEmpty()
                 ? "another program has removed it"
                 : switch (disk) {
                     case ClaimedDisk claimed -> claimed.failure();
@@ -188,7 +229,9 @@ final class Mapping {
                 state.source(),
                 node().map(DeviceNode::path).orElse(""),
                 mounts().stream().map(MountTable.Entry::path).toList(),
-                failure());
+                failure(),
+                owner(),
+                null);
     }
 
     /// Whether the device rejects writes, and therefore the replay of a journal.
@@ -196,33 +239,17 @@ final class Mapping {
         return state.claim().isEmpty() && overlay == null;
     }
 
-    /// Whether the whole source reads as zeroes.
-    boolean isEmpty() throws IOException, InterruptedException {
-        // A program that has the device open may have written to its cache.
-        node().orElseThrow().requireUnused();
-        BlockDevice source = Objects.requireNonNull(disk);
-        ByteBuffer chunk = ByteBuffer.allocate(CHUNK_BYTES);
-        ByteBuffer zeroes = ByteBuffer.allocate(CHUNK_BYTES);
-        for (long at = 0; at < source.size(); ) {
-            for (Extent extent : source.extents(at, source.size() - at)) {
-                for (; extent.kind() == Extent.Kind.DATA && at < extent.end(); at += CHUNK_BYTES) {
-                    int length = (int) Math.min(CHUNK_BYTES, extent.end() - at);
-                    source.read(at, chunk.clear().limit(length));
-                    if (!chunk.rewind().equals(zeroes.limit(length))) {
-                        return false;
-                    }
-                }
-                at = extent.end();
-            }
-        }
-        return true;
+    /// Returns the disk behind the device.
+    FormatFilter content() {
+        return Objects.requireNonNull(content);
     }
 
-    /// Whether the source has the superblock that `mkfs.xfs` writes first, and replaces when it has finished.
-    boolean hasUnfinishedXfs() throws IOException {
-        ByteBuffer superblock = ByteBuffer.allocate(SECTOR_BYTES);
-        Objects.requireNonNull(disk).read(0, superblock);
-        return superblock.getInt(0) == XFS_MAGIC && superblock.get(XFS_IN_PROGRESS_OFFSET) != 0;
+    /// Rejects a device that has other users than its [#mounts].
+    void requireUnused() throws IOException, InterruptedException {
+        Optional<DeviceNode> node = node();
+        if (node.isPresent()) {
+            node.get().requireUnused();
+        }
     }
 
     /// Grows the device and its file system to the volume's size, and returns whether one is mounted.
@@ -236,12 +263,10 @@ final class Mapping {
         return fileSystem.grow();
     }
 
-    /// Flushes and removes the device, unless it is in use.
-    void remove() throws IOException, InterruptedException {
+    /// Flushes and removes a device that is not mounted, unless it is in use.
+    void removeDevice() throws IOException, InterruptedException {
+        requireUnused();
         Optional<DeviceNode> node = node();
-        if (node.isPresent()) {
-            node.get().requireUnused();
-        }
         if (disk instanceof ClaimedDisk claimed && claimed.failure() == null) {
             claimed.flush();
         }
@@ -262,6 +287,16 @@ final class Mapping {
             }
         }
         Files.deleteIfExists(fuseFile());
+    }
+
+    /// Makes the directories writable on which it is no longer mounted.
+    void releaseDirectories() throws IOException {
+        for (String directory : state.directories()) {
+            new MountPoint(Path.of(directory), owner()).release();
+        }
+    }
+
+    void deleteState() throws IOException {
         Files.deleteIfExists(stateFile);
     }
 }

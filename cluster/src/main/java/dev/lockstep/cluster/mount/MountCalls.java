@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.control.command.Argument;
 import java.util.List;
@@ -34,10 +35,12 @@ public final class MountCalls {
             @Argument("The mount options, separated by commas.") @Nullable
             String options,
 
-            @Argument(value = "Take the volume from another holder.", otherwise = "false")
+            @Argument(value = "Take the volume from another holder or owner.", otherwise = "false")
             boolean force,
 
-            @Argument(value = "The caller claims and releases the volume.", otherwise = "false")
+            @Argument(
+                    value = "The caller is an orchestrator, which claims and releases the volume.",
+                    otherwise = "false")
             boolean claimed) {}
 
     public record Detach(
@@ -53,18 +56,27 @@ public final class MountCalls {
     /// A mapped source.
     ///
     /// @param directories where its file system is mounted
-    /// @param failure why its requests fail; null if they do not
+    /// @param failure why the device or its file system has failed; null if both work
+    /// @param owner null from a mount server of an earlier release
+    /// @param warning what a detach has left to do; null if nothing
     public record Attachment(
             String source,
             String device,
             List<String> directories,
-            @Nullable String failure) {}
+            @Nullable String failure,
+            @Nullable ClaimOwner owner,
+            @Nullable String warning) {
+        Attachment afterDetach(List<String> left, @Nullable String undone) {
+            return new Attachment(source, device, left, failure, owner, undone);
+        }
+    }
 
     public static final Call<Attach, Attachment> ATTACH = Call.command(
                     "attach", "Maps a source, and mounts it.", Attach.class, Attachment.class)
             .within(Time.UNLIMITED);
 
-    /// The result is empty if nothing was mapped. A source that has directories left stays mapped.
+    /// The result is empty if nothing was mapped. A source that has directories left stays mapped. The caller checks
+    /// the owner, because the mount server may be of a release that does not.
     public static final Call<Detach, Attachment[]> DETACH = Call.command(
                     "detach", "Unmounts a source, and unmaps it.", Detach.class, Attachment[].class)
             .within(Time.UNLIMITED);

@@ -30,6 +30,11 @@ public record MountHost(String name, Path export, Task.Work<ClusterClient> servi
         return directory().equals(MountServerLink.SYSTEM_DIRECTORY);
     }
 
+    /// systemd unmounts a network file system before it stops the mount server, and `umount` runs the helper.
+    String mountOptions() {
+        return isPackaged() ? "_netdev,helper=lockstep" : "_netdev";
+    }
+
     /// Runs a command of the service.
     public <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
         try (ClusterClient client = service.run()) {
@@ -40,6 +45,36 @@ public record MountHost(String name, Path export, Task.Work<ClusterClient> servi
     /// Whether a mount server may have a device, or may have left one behind.
     public boolean mayHaveDevices() {
         return !Files.notExists(directory());
+    }
+
+    /// Returns the mapping of a source, a device or a directory.
+    public Optional<MountCalls.Attachment> find(String target) throws IOException, InterruptedException {
+        if (!mayHaveDevices()) {
+            return Optional.empty();
+        }
+        try (Connection server = connect()) {
+            MountCalls.Attachment[] found = server.call(MountCalls.FIND, new MountCalls.Find(target));
+            return found.length == 0
+                    ? Optional.empty()
+                    : Optional.of(found[0].owner() == null ? complete(found[0]) : found[0]);
+        }
+    }
+
+    /// Adds what a mount server of an earlier release does not report: the owner, and a failure of the file system.
+    private MountCalls.Attachment complete(MountCalls.Attachment found) throws IOException {
+        return new MountCalls.Attachment(
+                found.source(),
+                found.device(),
+                found.directories(),
+                found.failure() != null || found.directories().isEmpty()
+                        ? found.failure()
+                        : new FileSystem(found.device()).failure(false).orElse(null),
+                Mapping.load(directory().resolve(MountServerLink.DEVICES)).stream()
+                        .filter(it -> it.state().source().equals(found.source()))
+                        .map(Mapping::owner)
+                        .findFirst()
+                        .orElse(null),
+                null);
     }
 
     /// Connects to the mount server for [MountCalls], and starts its unit if necessary.

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.mount;
 
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.unix.MountTable;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -50,8 +51,7 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
                         "the option %s is not supported; map it, and run `mount` on the device".formatted(option));
             }
         }
-        // systemd unmounts a network file system before it stops the mount server, and `umount` runs the helper.
-        options.add(host.isPackaged() ? "_netdev,helper=lockstep" : "_netdev");
+        options.add(host.mountOptions());
         Path directory = Path.of(request.directory());
         requireNoAutomount(directory, MountTable.read());
         // The root of a failed file system may be impossible to examine.
@@ -90,11 +90,15 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
             throw new IOException("%s is mounted on %s; unmount that, or choose another directory"
                     .formatted(present.get().source(), directory));
         }
-        if (present.get().readOnly() != (options.lastIndexOf("ro") > options.lastIndexOf("rw"))) {
+        if (present.get().readOnly() != isReadOnly()) {
             throw new IOException("it is already mounted there %s; unmount it first"
                     .formatted(present.get().readOnly() ? "read-only" : "writable"));
         }
         return true;
+    }
+
+    private boolean isReadOnly() {
+        return options.lastIndexOf("ro") > options.lastIndexOf("rw");
     }
 
     /// Mounts a mapping, after formatting it if that was requested and it is empty.
@@ -105,36 +109,79 @@ record MountRequest(Path directory, @Nullable String mkfs, List<String> options)
                     "it is mapped read-only, which prevents a journal replay; run `lockstep volume unmap %s` first"
                             .formatted(mapping.state().source()));
         }
+        String type = formatIfEmpty(mapping, fileSystem);
+        if (isDone(mapping)) {
+            return;
+        }
+        if (type.startsWith("ext") && !isReadOnly() && mapping.mounts().isEmpty()) {
+            check(mapping, fileSystem);
+        }
+        mapping.recordMount(directory, !isReadOnly());
+        new MountPoint(directory, mapping.owner()).cover(() -> {
+            fileSystem.mount(directory, type, options);
+            // The kernel reuses a failed file system that another mount namespace still has.
+            try {
+                mapping.requireWorking();
+            } catch (IOException e) {
+                FileSystem.unmount(MountTable.top(directory).orElseThrow(() -> e), true);
+                throw e;
+            }
+        });
+    }
+
+    /// Checks an ext4 that has recorded errors, in its superblock or in its journal.
+    private static void check(Mapping mapping, FileSystem fileSystem) throws IOException, InterruptedException {
+        Superblock superblock = Superblock.read(mapping.content());
+        if (superblock.hasExtErrors()) {
+            mapping.requireUnused();
+        } else if (!superblock.needsExtRecovery()) {
+            return;
+        }
+        Optional<String> report = fileSystem.repair(superblock.hasExtErrors());
+        if (report.isPresent()) {
+            throw new IOException(
+                    "its file system has errors that need a manual repair (%s); take a snapshot, run %s, run `e2fsck -f` on the device, and unmap it"
+                            .formatted(report.get(), mapCommand(mapping)));
+        }
+    }
+
+    private static String mapCommand(Mapping mapping) {
+        return "`lockstep volume map %s%s`"
+                .formatted(mapping.state().source(), mapping.owner() == ClaimOwner.ORCHESTRATOR ? " --force" : "");
+    }
+
+    /// Returns the type of the file system.
+    private String formatIfEmpty(Mapping mapping, FileSystem fileSystem) throws IOException, InterruptedException {
         String type = fileSystem.type();
         if (type.isEmpty()) {
-            if (!mapping.isEmpty()) {
+            // A program that has the device open may have written to its cache.
+            mapping.requireUnused();
+            if (!mapping.mounts().isEmpty() || !mapping.content().isEmpty()) {
                 throw unusable(mapping, "it has data but no file system");
             }
             if (mkfs == null) {
                 throw new IOException("it is empty; to format a volume, pass --mkfs ext4 or --mkfs xfs");
             }
-            type = mkfs.equals(MountCalls.ANY_FILE_SYSTEM) ? "ext4" : mkfs;
-            fileSystem.create(type);
-        } else if (type.equals("xfs") && mapping.hasUnfinishedXfs()) {
+            String created = mkfs.equals(MountCalls.ANY_FILE_SYSTEM) ? "ext4" : mkfs;
+            mapping.content().format(() -> fileSystem.create(created));
+            return created;
+        } else if (type.equals("xfs") && Superblock.read(mapping.content()).isUnfinishedXfs()) {
             throw unusable(mapping, "it has an unfinished xfs");
         } else if (mkfs != null && !mkfs.equals(type) && !mkfs.equals(MountCalls.ANY_FILE_SYSTEM)) {
             throw new IOException("it already has %s, and is not formatted again; omit --mkfs".formatted(type));
         }
-        if (!isDone(mapping)) {
-            mapping.recordDirectory(directory);
-            fileSystem.mount(directory, type, options);
-        }
+        return type;
     }
 
     /// Nothing proves that such content is only the remains of `mkfs`, so the operator has to erase it.
     private static IOException unusable(Mapping mapping, String cause) {
         String source = mapping.state().source();
-        String text = "%s, and is never formatted in that state; examine it with `lockstep volume map %s`"
-                .formatted(cause, source);
+        String text =
+                "%s, and is never formatted in that state; examine it with %s".formatted(cause, mapCommand(mapping));
         return new IOException(
                 MountCalls.isVolume(source)
-                        ? text + ". If an interrupted --mkfs has left it so, destroy all its data with"
-                                + " `blkdiscard -f DEVICE`, and repeat the command"
+                        ? text + ". If it has nothing that you need, destroy all its data with"
+                                + " `blkdiscard -f DEVICE`, unmap it, and repeat the command"
                         : text);
     }
 }

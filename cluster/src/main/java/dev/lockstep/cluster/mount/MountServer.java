@@ -3,8 +3,8 @@ package dev.lockstep.cluster.mount;
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
@@ -19,7 +19,6 @@ import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import dev.lockstep.unix.MountTable;
 import java.io.IOException;
-import java.nio.file.DirectoryStream;
 import java.nio.file.Files;
 import java.nio.file.LinkOption;
 import java.nio.file.Path;
@@ -48,7 +47,6 @@ public final class MountServer implements AutoCloseable {
     /// Allows for the programs that use a mount, which systemd may be stopping at the same time.
     private static final Duration STOP_TIMEOUT = Duration.ofSeconds(100);
 
-    private static final Duration FORCED_SYNC_TIMEOUT = Duration.ofSeconds(10);
     private static final Duration RETRY_INTERVAL = Duration.ofSeconds(1);
 
     private final MountHost host;
@@ -89,9 +87,9 @@ public final class MountServer implements AutoCloseable {
         Files.setPosixFilePermissions(directory, PosixFilePermissions.fromString("rwxr-xr-x"));
         // No other user may connect to a socket, even briefly.
         int _ = Libc.call("umask", 0077);
-        MountServer server = new MountServer(host, Files.createDirectories(directory.resolve("devices")));
-        server.loadRemains();
-        List<Mapping> remains = List.copyOf(server.mappings.values());
+        MountServer server = new MountServer(host, Files.createDirectories(directory.resolve(MountServerLink.DEVICES)));
+        List<Mapping> remains = Mapping.load(server.devices);
+        remains.forEach(it -> server.mappings.put(it.state().source(), it));
         server.listen(directory);
         int _ = Libc.call("umask", 0022);
         for (Mapping mapping : remains) {
@@ -100,15 +98,6 @@ public final class MountServer implements AutoCloseable {
             }
         }
         return server;
-    }
-
-    private void loadRemains() throws IOException {
-        try (DirectoryStream<Path> files = Files.newDirectoryStream(devices, "*.json")) {
-            for (Path file : files) {
-                RecordJson.tryParse(Files.readString(file), Mapping.State.class)
-                        .ifPresent(it -> mappings.put(it.source(), new Mapping(file, it)));
-            }
-        }
     }
 
     /// The service's socket comes first, because the service takes its absence as proof that no device works.
@@ -137,7 +126,7 @@ public final class MountServer implements AutoCloseable {
                 .register(forRoot);
         MountCalls.FIND.serve(it -> describe(it.target())).register(forRoot);
         MountCalls.DETACH
-                .serve(it -> attempt(it.unmount() ? "unmount" : "unmap", it.target(), () -> detach(it)))
+                .serve(it -> attempt(it.unmount() ? "unmount" : "unmap", it.target(), () -> detach(it, false)))
                 .register(forRoot);
         Address _ = forRoot.listen(new Address.Unix(directory.resolve(MountCalls.SOCKET)));
     }
@@ -175,15 +164,15 @@ public final class MountServer implements AutoCloseable {
 
     private MountCalls.Attachment attach(MountCalls.Attach request, @Nullable MountRequest mount)
             throws IOException, InterruptedException {
-        Mapping existing = mappings.get(request.source());
-        if (existing != null && existing.failure() != null && existing.mounts().isEmpty()) {
-            existing.remove();
-            mappings.remove(request.source());
-            existing = null;
-        }
+        Mapping present = mappings.get(request.source());
+        Mapping existing = present == null || mustReplace(present, request) ? null : present;
         // This rejects an occupied directory before the volume is taken from another host.
         boolean _ = mount != null && mount.isDone(existing);
         VolumeClaim claim = existing == null && MountCalls.isVolume(request.source()) ? claim(request) : null;
+        if (present != null && existing == null) {
+            boolean _ = new Unmounter(present, host).unmount(present.mounts());
+            present.deleteState();
+        }
         Mapping mapping = existing != null
                 ? existing
                 : new Mapping(
@@ -204,7 +193,7 @@ public final class MountServer implements AutoCloseable {
                 }
                 mapping.createDevice(exports);
             }
-            FileSystem _ = mapping.fileSystem();
+            mapping.requireWorking();
             if (mount != null) {
                 mount.apply(mapping);
             }
@@ -215,6 +204,22 @@ public final class MountServer implements AutoCloseable {
             }
             throw e;
         }
+    }
+
+    /// Returns whether a request needs a new device, and prepares the present one for its removal if so.
+    private boolean mustReplace(Mapping present, MountCalls.Attach request) throws IOException, InterruptedException {
+        if (present.failure() == null || !present.mounts().isEmpty()) {
+            if (request.claimed() == (present.owner() == ClaimOwner.ORCHESTRATOR)) {
+                return false;
+            }
+            if (!request.force()) {
+                throw new IOException(present.owner().describeRelease(request.source(), host.name())
+                        + (request.claimed() ? "" : ", or pass --force"));
+            }
+        }
+        present.requireUnused();
+        var _ = new Unmounter(present, host).trySync();
+        return true;
     }
 
     private VolumeClaim claim(MountCalls.Attach request) throws IOException, InterruptedException {
@@ -228,25 +233,35 @@ public final class MountServer implements AutoCloseable {
 
     private void undo(Mapping mapping) throws InterruptedException {
         try {
-            unmap(mapping);
+            if (new Unmounter(mapping, host).unmount(mapping.mounts())) {
+                forget(mapping);
+                var _ = release(mapping, false);
+            }
         } catch (IOException e) {
             LOG.warn("cannot unmap {}: {}", mapping.state().source(), e.getMessage());
         }
     }
 
-    private void unmap(Mapping mapping) throws IOException, InterruptedException {
+    private void forget(Mapping mapping) throws IOException {
+        mapping.deleteState();
+        mappings.remove(mapping.state().source());
+    }
+
+    /// Ends the operator's claim, or with `force` also that of an orchestrator. Returns a warning if the cluster is
+    /// unavailable, which must not prevent an unmount.
+    private Optional<String> release(Mapping mapping, boolean force) throws InterruptedException {
         String source = mapping.state().source();
-        mapping.remove();
-        mappings.remove(source);
         try {
-            if (mapping.state().releases()) {
-                Nothing _ = host.call(ClaimCalls.RELEASE, new ClaimCalls.Release(source, host.name(), false));
+            if (mapping.state().releases() || (force && MountCalls.isVolume(source))) {
+                Nothing _ = host.call(ClaimCalls.RELEASE, new ClaimCalls.Release(source, host.name(), force));
             }
+            return Optional.empty();
         } catch (IOException e) {
-            throw new IOException(
-                    "its device is removed, but this host may still hold it (%s); run `lockstep volume unmap %s` when the cluster is available"
-                            .formatted(e.getMessage(), source),
-                    e);
+            String warning =
+                    "this host may still hold %2$s (%1$s); run `lockstep volume unmap %2$s%3$s` when the cluster is available"
+                            .formatted(e.getMessage(), source, mapping.state().releases() ? "" : " --force");
+            LOG.warn("{}", warning);
+            return Optional.of(warning);
         }
     }
 
@@ -276,50 +291,52 @@ public final class MountServer implements AutoCloseable {
                 : new MountCalls.Attachment[] {mapping.get().describe()};
     }
 
-    private MountCalls.Attachment[] detach(MountCalls.Detach request) throws IOException, InterruptedException {
+    /// @param forStop whether the server is stopping, so that the owner still expects the mounts
+    private MountCalls.Attachment[] detach(MountCalls.Detach request, boolean forStop)
+            throws IOException, InterruptedException {
         Mapping mapping = resolve(request.target()).orElse(null);
         if (mapping == null) {
             return new MountCalls.Attachment[0];
         }
         MountCalls.Attachment before = mapping.describe();
         if (!request.unmount() && !before.directories().isEmpty()) {
-            throw new IOException("it is mounted on %s; run `lockstep volume unmount` instead"
-                    .formatted(before.directories().getFirst()));
+            throw new IOException("it is mounted on %s; run `lockstep volume unmount%s` instead"
+                    .formatted(before.directories().getFirst(), request.force() ? " --force" : ""));
         }
+        Unmounter unmounter = new Unmounter(mapping, host);
         if (request.force()) {
-            disable(mapping);
+            unmounter.disable();
         }
-        boolean everywhere =
-                request.force() || List.of(before.source(), before.device()).contains(request.target());
+        boolean everywhere = List.of(before.source(), before.device()).contains(request.target());
+        boolean orchestrated = mapping.owner() == ClaimOwner.ORCHESTRATOR;
         return exclusively(before.source(), () -> {
             if (!mapping.equals(mappings.get(before.source()))) {
                 return new MountCalls.Attachment[0];
             }
-            for (MountTable.Entry mount : mapping.mounts().reversed()) {
-                if (request.unmount() && (everywhere || mount.path().equals(request.target()))) {
-                    FileSystem.unmount(mount);
-                }
+            MountCalls.Attachment last = mapping.describe();
+            Optional<String> remains = request.force() ? unmounter.unmountDisabled() : Optional.empty();
+            boolean removed = request.force()
+                    ? remains.isEmpty()
+                    : unmounter.unmount(mapping.mounts().stream()
+                            .filter(it -> request.unmount()
+                                    && (everywhere || it.path().equals(request.target())))
+                            .toList());
+            if (orchestrated && forStop) {
+                // The state file stays, so that the next mount server reports the loss.
+                return new MountCalls.Attachment[0];
             }
-            MountCalls.Attachment after = mapping.describe();
-            if (after.directories().isEmpty()) {
-                unmap(mapping);
+            if (removed) {
+                forget(mapping);
             }
-            return new MountCalls.Attachment[] {after};
+            if (!forStop && !(orchestrated && request.force())) {
+                mapping.releaseDirectories();
+            }
+            Optional<String> held = removed || request.force() ? release(mapping, request.force()) : Optional.empty();
+            return new MountCalls.Attachment[] {
+                last.afterDetach(
+                        mapping.describe().directories(), held.or(() -> remains).orElse(null))
+            };
         });
-    }
-
-    /// Fails a device, after saving its cached writes if the volume is available.
-    private static void disable(Mapping mapping) throws InterruptedException {
-        Task<Nothing> sync = Task.onDisk(() -> {
-            if (mapping.node().isPresent()) {
-                mapping.fileSystem().sync();
-            }
-            return Call.NOTHING;
-        });
-        boolean _ = sync.join(FORCED_SYNC_TIMEOUT);
-        // This ends the sync, which keeps the mount busy, and any earlier operation that waits for the volume.
-        mapping.fail("it was detached with --force");
-        boolean _ = sync.join(FORCED_SYNC_TIMEOUT);
     }
 
     private ClaimCalls.Device[] listDevices() throws IOException {
@@ -362,7 +379,9 @@ public final class MountServer implements AutoCloseable {
         FileSystem.thaw(freeze);
     }
 
-    /// Unmounts and releases everything. A device that stays in use is flushed, and fails when the process ends.
+    /// Unmounts everything, and releases the operator's claims. A device that stays in use keeps its mounts, is
+    /// flushed,
+    /// and fails when the process ends.
     @Override
     public void close() throws IOException {
         stopping = true;
@@ -372,11 +391,13 @@ public final class MountServer implements AutoCloseable {
             var _ = Task.map(
                     List.copyOf(mappings.values()),
                     it -> attempt("unmount", it.state().source(), () -> detachBefore(deadline, it)));
+            // This fails if the state of a device remains.
+            boolean _ = devices.toFile().delete();
         } catch (InterruptedException _) {
             Thread.currentThread().interrupt();
         } finally {
             forRoot.close();
-            mappings.values().forEach(it -> it.fail("the mount server has stopped"));
+            mappings.values().forEach(it -> it.fail(MountServerLink.STOPPED));
             forService.close();
         }
     }
@@ -385,7 +406,7 @@ public final class MountServer implements AutoCloseable {
             throws IOException, InterruptedException {
         while (true) {
             try {
-                return detach(new MountCalls.Detach(mapping.state().source(), true, false));
+                return detach(new MountCalls.Detach(mapping.state().source(), true, false), true);
             } catch (IOException e) {
                 if (!mappings.containsValue(mapping)) {
                     throw e;

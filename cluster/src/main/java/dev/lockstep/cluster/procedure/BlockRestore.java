@@ -9,7 +9,6 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.volume.ReadOnlyExports;
@@ -55,7 +54,7 @@ public record BlockRestore(ClusterClient client, String name) {
             return volume;
         }
         if (volume.holder() != null) {
-            throw new IOException(VolumeClaim.describe(name, volume.holder()));
+            throw new IOException(volume.describeClaim());
         }
         VolumeStatus latest = client.awaitDisconnects(volume);
         if (latest.clients() > 0) {

@@ -7,9 +7,9 @@ import dev.lockstep.cluster.ClusterStatus.HostStatus;
 import dev.lockstep.cluster.EtcdHealth;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.VolumeStatus.Health;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
@@ -45,6 +45,10 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
                     "warning: %s still holds %s. A mount does not move: it waits while the service is stopped, and is unmounted when the host shuts down"
                             .formatted(host, String.join(", ", held)));
         }
+        if (status.volumes().stream()
+                .anyMatch(it -> host.equals(it.holder()) && it.presumedOwner() == ClaimOwner.ORCHESTRATOR)) {
+            progress.accept("To move the volumes of pods or tasks, drain the node in their orchestrator too");
+        }
         EtcdHealth etcd = status.etcd();
         if (etcd != null && etcd.dependsOn(host)) {
             progress.accept(
@@ -65,7 +69,9 @@ public record DrainProcedure(ClusterClient client, String host, boolean restarts
         List<String> held = force ? List.of() : heldVolumes(client.status());
         if (!held.isEmpty()) {
             throw new IOException("cannot remove the host %s: %s"
-                    .formatted(Names.quote(host), VolumeClaim.describe(held.getFirst(), host)));
+                    .formatted(
+                            Names.quote(host),
+                            client.volume(held.getFirst()).presumedOwner().describe(held.getFirst(), host)));
         }
         warnAboutClients(force);
         if (!force) {

@@ -81,8 +81,7 @@ public record ShutdownProcedure(ClusterClient client, boolean force, Consumer<St
                             (volume.clients() > 0 || volume.holder() != null) && chosen.test(volume) && !force)
                     .map(volume -> volume.holder() == null
                             ? "the volume %s has clients. Disconnect them".formatted(volume.name())
-                            : "the volume %s is held by %s. Run `lockstep volume unmount %1$s` there"
-                                    .formatted(volume.name(), volume.holder()))
+                            : volume.presumedOwner().describeRelease(volume.name(), volume.holder()))
                     .findFirst();
             if (used.isEmpty()) {
                 return;

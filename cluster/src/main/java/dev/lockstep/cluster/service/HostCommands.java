@@ -119,7 +119,8 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
                 .or(() -> VolumeClaim.heldBy(view.catalog(), request.name()).stream()
                         .filter(_ -> !request.force())
                         .findFirst()
-                        .map(it -> VolumeClaim.describe(it, request.name())))
+                        .flatMap(it -> VolumeClaim.held(view.catalog(), it))
+                        .map(VolumeClaim::describe))
                 .or(() -> Maintenance.removalObstacle(view, request.name(), request.force()));
         if (obstacle.isPresent()) {
             throw new IOException(obstacle.get());

@@ -336,7 +336,10 @@ public final class StatusBuilder {
                         .filter(it -> it.clients() > 0)
                         .toList(),
                 volume.sha256(),
-                VolumeClaim.holderOf(view.catalog(), volume.name()).orElse(null));
+                VolumeClaim.holderOf(view.catalog(), volume.name()).orElse(null),
+                VolumeClaim.held(view.catalog(), volume.name())
+                        .map(VolumeClaim::owner)
+                        .orElse(null));
         return new Examined(status, symptoms);
     }
 

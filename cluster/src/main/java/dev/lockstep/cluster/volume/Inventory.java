@@ -2,6 +2,7 @@ package dev.lockstep.cluster.volume;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -20,6 +21,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// What the current catalog records about volumes. Unlike the status it involves no other host, and fails without
@@ -40,6 +42,7 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
     /// @param cloning whether it still depends on the snapshot from which it was created
     /// @param mountable false if it is read-only or belongs to a guest
     /// @param snapshots oldest first
+    /// @param admitted the parties that no claim excludes; null from a service whose release has no owners
     public record Volume(
             String name,
             long sizeBytes,
@@ -50,7 +53,12 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
             boolean cloning,
             boolean mountable,
             @Nullable String holder,
-            List<Saved> snapshots) {}
+            List<Saved> snapshots,
+            @Nullable List<ClaimOwner> admitted) {
+        public boolean admits(ClaimOwner party) {
+            return admitted == null || admitted.contains(party);
+        }
+    }
 
     /// A snapshot.
     ///
@@ -96,7 +104,11 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
                 new SnapshotIndex(catalog)
                         .of(volume).stream()
                                 .map(it -> new Saved(it, SnapshotIndex.holders(view, it)))
-                                .toList());
+                                .toList(),
+                Stream.of(ClaimOwner.values())
+                        .filter(party -> VolumeClaim.held(catalog, volume.name()).stream()
+                                .allMatch(it -> it.admits(party)))
+                        .toList());
     }
 
     public Optional<Volume> find(String name) {

@@ -20,7 +20,7 @@ class MountRequestTest {
             mount("/home", "xfs"));
 
     private static MountTable.Entry mount(String path, String type) {
-        return new MountTable.Entry("", "", "", "/", path, false, type, "");
+        return new MountTable.Entry("", "", "", "/", path, "rw", false, type, "", List.of());
     }
 
     @ParameterizedTest

@@ -97,7 +97,7 @@ sealed interface Job {
             if (!shipped) {
                 command.addAll(List.of(BRIEF_JVM.split(" ")));
             }
-            if (module().endsWith("cluster")) {
+            if (module().endsWith("cluster") || module().endsWith("csi")) {
                 // The simulator replaces the scheduler of virtual threads.
                 command.add("--add-opens=java.base/java.lang=ALL-UNNAMED");
             }

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.csi;
+
+import org.jspecify.annotations.NullMarked;
