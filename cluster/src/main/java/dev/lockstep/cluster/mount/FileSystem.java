@@ -20,6 +20,9 @@ public record FileSystem(String device) {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.mount");
     private static final int REPORT_CHARS_MAX = 500;
 
+    /// Other types, such as squashfs, may be read-only by nature.
+    private static final Set<String> WRITABLE = Set.of("ext2", "ext3", "ext4", "xfs", "btrfs");
+
     /// The exit status of `blkid` if it recognises nothing.
     private static final int NOT_FOUND = 2;
 
@@ -130,7 +133,7 @@ public record FileSystem(String device) {
                     || (CachedInode.of(mount.path()).shutDown() && MountTable.isVisible(mount))) {
                 return Optional.of(mount.type() + " has shut down");
             }
-            if (needsWrites || !mount.readOnly()) {
+            if (WRITABLE.contains(mount.type()) && (needsWrites || !mount.readOnly())) {
                 if (state.contains("ro") || state.contains("emergency_ro")) {
                     return Optional.of(mount.type() + " has turned read-only");
                 }
@@ -161,7 +164,9 @@ public record FileSystem(String device) {
         Programs.Result result = Programs.finish(Programs.start("e2fsck", hasErrors ? "-pf" : "-p", device));
         String output = result.output().replaceAll("\\s+", " ");
         String report = output.substring(Math.max(0, output.length() - REPORT_CHARS_MAX));
-        LOG.info("e2fsck: {}", report);
+        if (hasErrors || result.status() != 0) {
+            LOG.warn("e2fsck: {}", report);
+        }
         // The kernel may support features that this e2fsck rejects.
         return result.status() == UNCORRECTED || (hasErrors && result.status() > UNCORRECTED)
                 ? Optional.of(report)
