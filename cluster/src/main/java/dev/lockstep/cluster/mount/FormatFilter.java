@@ -20,12 +20,15 @@ import org.jspecify.annotations.Nullable;
 ///
 /// During a format, the first block stays in memory. In its place the volume has a *marker*: `MAGIC`, and a Bloom
 /// filter of the sectors that the format may have written. After a crash, it tells their content from other data.
+/// Each sector of the marker ends with its own checksum, so a torn update is valid and a client's write is not.
 final class FormatFilter extends FilterDevice implements Resizable {
     private static final int SECTOR_BYTES = 512;
     private static final int BLOCK_BYTES = 4096;
     private static final int CHUNK_BYTES = 1 << 20;
     private static final byte[] MAGIC = "Lockstep: unfinished format, v1\n".getBytes(StandardCharsets.US_ASCII);
-    private static final int FILTER_BITS = (BLOCK_BYTES - MAGIC.length) * Byte.SIZE;
+    private static final int PAYLOAD_BYTES = SECTOR_BYTES - Integer.BYTES;
+    private static final int MARKER_BYTES = BLOCK_BYTES / SECTOR_BYTES * PAYLOAD_BYTES;
+    private static final int FILTER_BITS = (MARKER_BYTES - MAGIC.length) * Byte.SIZE;
     private static final ByteBuffer ZEROES = ByteBuffer.allocate(BLOCK_BYTES).asReadOnlyBuffer();
 
     /// A format that is under way.
@@ -83,9 +86,32 @@ final class FormatFilter extends FilterDevice implements Resizable {
     private BitSet readMarker() throws BlockException {
         ByteBuffer block = ByteBuffer.allocate(BLOCK_BYTES);
         child.read(0, block.slice(0, (int) Math.min(BLOCK_BYTES, size())));
-        return block.slice(0, MAGIC.length).equals(ByteBuffer.wrap(MAGIC))
-                ? BitSet.valueOf(block.position(MAGIC.length))
+        ByteBuffer marker = ByteBuffer.allocate(MARKER_BYTES);
+        for (int at = 0; at < BLOCK_BYTES; at += SECTOR_BYTES) {
+            if (block.getInt(at + PAYLOAD_BYTES) != (int) checksum(block.slice(at, PAYLOAD_BYTES))
+                    && !block.slice(at, SECTOR_BYTES).equals(ZEROES.slice(0, SECTOR_BYTES))) {
+                return new BitSet();
+            }
+            marker.put(block.slice(at, PAYLOAD_BYTES));
+        }
+        return marker.slice(0, MAGIC.length).equals(ByteBuffer.wrap(MAGIC))
+                ? BitSet.valueOf(marker.position(MAGIC.length))
                 : new BitSet();
+    }
+
+    private void writeMarker(BitSet filter) throws BlockException {
+        ByteBuffer marker = ByteBuffer.allocate(MARKER_BYTES).put(MAGIC).put(filter.toByteArray());
+        ByteBuffer block = ByteBuffer.allocate(BLOCK_BYTES);
+        for (int at = 0; at < MARKER_BYTES; at += PAYLOAD_BYTES) {
+            block.put(marker.slice(at, PAYLOAD_BYTES)).putInt((int) checksum(marker.slice(at, PAYLOAD_BYTES)));
+        }
+        child.write(0, block.flip(), WriteFlag.DURABLE);
+    }
+
+    private static long checksum(ByteBuffer data) {
+        CRC32C checksum = new CRC32C();
+        checksum.update(data);
+        return checksum.getValue();
     }
 
     /// Visits the chunks that are not all zeroes, and returns whether it has reached the end of the disk.
@@ -113,10 +139,9 @@ final class FormatFilter extends FilterDevice implements Resizable {
         for (int at = data.position(); at < data.limit(); at += SECTOR_BYTES) {
             ByteBuffer sector = data.slice(at, Math.min(SECTOR_BYTES, data.limit() - at));
             if (!sector.equals(ZEROES.slice(0, sector.limit()))) {
-                CRC32C checksum = new CRC32C();
-                checksum.update(sector);
-                hashes.set((int) (checksum.getValue() % FILTER_BITS));
-                hashes.set((int) (checksum.getValue() / FILTER_BITS % FILTER_BITS));
+                long checksum = checksum(sector);
+                hashes.set((int) (checksum % FILTER_BITS));
+                hashes.set((int) (checksum / FILTER_BITS % FILTER_BITS));
             }
         }
         return hashes;
@@ -155,8 +180,7 @@ final class FormatFilter extends FilterDevice implements Resizable {
         try (var _ = order.exclusive(0, BLOCK_BYTES)) {
             hashes.or(running.recorded);
             if (!hashes.equals(running.recorded)) {
-                ByteBuffer marker = ByteBuffer.allocate(BLOCK_BYTES).put(MAGIC).put(hashes.toByteArray());
-                child.write(0, marker.clear(), WriteFlag.DURABLE);
+                writeMarker(hashes);
                 running.recorded.or(hashes);
             }
             if (withheld > 0) {

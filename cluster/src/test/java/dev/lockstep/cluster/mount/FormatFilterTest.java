@@ -75,7 +75,7 @@ class FormatFilterTest {
     }
 
     @ParameterizedTest
-    @ValueSource(ints = {0, 16384, SIZE - 1})
+    @ValueSource(ints = {0, 100, 512, 4095, 16384, SIZE - 1})
     void data_that_is_written_after_an_interrupted_format_is_kept(int offset) throws IOException {
         interruptFormat(5);
         fill(disk, offset, 1, 99);
