@@ -467,4 +467,60 @@ class CsiIT {
         // The sandbox of a systemd service is such a namespace.
         alpha.run(beside.formatted("unshare -m --propagation slave") + unmount + "; rmdir /run/own");
     }
+
+    @Test
+    @Order(9)
+    void a_process_that_has_only_mapped_a_file_is_named() {
+        var _ = alpha.create(dataVolume("lib", 32, FILES));
+        assertRejected("'sleep'", """
+                lockstep volume mount csi-lib /run/lib --mkfs ext4; cp /lib/*-gnu/libm.so.6 /run/lib
+                LD_PRELOAD=/run/lib/libm.so.6 sleep 600 &>/dev/null & trap 'kill $!; wait' EXIT
+                await 'grep /run/lib/ /proc/$!/maps'; lockstep volume unmount csi-lib""");
+    }
+
+    @Test
+    @Order(10)
+    void a_killed_mount_server_is_reported_for_the_operator_too() {
+        alpha.killMountServer();
+        String attention = cluster.status("alpha").path("attention").toString();
+        alpha.startMountServer();
+        alpha.run("lockstep volume unmount csi-lib; rmdir /run/lib");
+        assertTrue(attention.contains("the mount server has stopped; unmount it"), attention);
+    }
+
+    @Test
+    @Order(11)
+    void a_path_that_cannot_be_immutable_keeps_its_failed_mount() {
+        String id = startPod("plain", FILES);
+        String path = "/run/ramfs/pod";
+        alpha.run("mkdir /run/ramfs; mount -t ramfs none /run/ramfs");
+        for (Runnable loss : List.<Runnable>of(
+                () -> {
+                    alpha.stopMountServer();
+                    alpha.startMountServer();
+                },
+                () -> {
+                    assertRejected("is not immutable", "lockstep volume map csi-plain --force");
+                    alpha.run("lockstep volume unmount csi-plain --force");
+                    alpha.call(CLAIM, alpha.claim(id));
+                })) {
+            alpha.call(PUBLISH, target(id, path, FILES));
+            loss.run();
+            assertRejected(path, "echo stray | dd of=%s/stray conv=fsync".formatted(path));
+            alpha.call(UNPUBLISH, at(id, path));
+            replacePod(id, FILES);
+        }
+        detach(alpha, id);
+    }
+
+    @Test
+    @Order(12)
+    void an_unmount_succeeds_only_if_it_releases_the_volume() {
+        alpha.run("lockstep volume mount csi-lib /run/lib");
+        List.of("alpha", "bravo", "charlie").forEach(cluster::killEtcd);
+        assertRejected("cannot record its release", "timeout 90 lockstep volume unmount /run/lib");
+        alpha.run("mountpoint /run/lib");
+        assertRejected("may still hold", "lockstep volume unmount /run/lib --force");
+        alpha.run("rmdir /run/lib");
+    }
 }

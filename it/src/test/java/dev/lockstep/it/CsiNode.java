@@ -98,6 +98,10 @@ final class CsiNode implements AutoCloseable {
         end("mounts", "TERM");
     }
 
+    void killMountServer() {
+        end("mounts", "KILL");
+    }
+
     private void end(String log, String signal) {
         run("pid=$(<%s.pid); kill -%s $pid; await '! grep -s State:.[^Z] /proc/$pid/task/*/status | grep State'"
                 .formatted(log, signal));

@@ -108,7 +108,7 @@ final class ProcessCluster implements AutoCloseable {
         startEtcd(host);
     }
 
-    private void killEtcd(String host) {
+    void killEtcd(String host) {
         Process etcd = etcds.remove(host);
         if (etcd != null) {
             etcd.destroyForcibly().onExit().join();

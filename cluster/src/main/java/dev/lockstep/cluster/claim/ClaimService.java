@@ -5,7 +5,6 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
-import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.guest.GuestHost;
@@ -93,11 +92,9 @@ public final class ClaimService implements AutoCloseable {
         for (String volume : VolumeClaim.heldBy(catalog, host.name())) {
             requireNoClients(volume);
         }
-        // A stop releases the operator's claims. The workloads of an orchestrator are left without their volumes.
+        // A claim that outlasts the mount server has lost its device.
         return VolumeClaim.all(catalog).stream()
-                .filter(it -> host.name().equals(it.holder())
-                        && it.owner() == ClaimOwner.ORCHESTRATOR
-                        && server.hasLeftDevices())
+                .filter(it -> host.name().equals(it.holder()) && server.hasLeftDevices())
                 .map(it -> new ClaimCalls.Device(it.id(), MountServerLink.STOPPED))
                 .toArray(ClaimCalls.Device[]::new);
     }

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.mount;
 
 import static java.lang.foreign.ValueLayout.JAVA_CHAR;
 import static java.lang.foreign.ValueLayout.JAVA_INT;
+import static java.lang.foreign.ValueLayout.JAVA_LONG;
 
 import dev.lockstep.block.posix.Libc;
 import dev.lockstep.unix.Syscall;
@@ -13,13 +14,15 @@ import java.lang.foreign.MemorySegment;
 /// @param shutDown whether its file system returns an I/O error even for that, as XFS does after a shutdown
 /// @param fileSystem the device of its file system, as `MAJOR:MINOR`; empty after an error
 /// @param blockDevice the block device that it is, as `MAJOR:MINOR`; empty for any other file
-record CachedInode(boolean shutDown, String fileSystem, String blockDevice) {
+record CachedInode(boolean shutDown, String fileSystem, String blockDevice, boolean immutable) {
     private static final Syscall STATX = Syscall.ofInt("statx");
     private static final int AT_FDCWD = -100;
     private static final int AT_NO_AUTOMOUNT = 0x800;
     private static final int AT_STATX_DONT_SYNC = 0x4000;
     private static final int STATX_TYPE = 1;
     private static final int STATX_BYTES = 256;
+    private static final int STATX_ATTR_IMMUTABLE = 0x10;
+    private static final int ATTRIBUTES_OFFSET = 8;
     private static final int MODE_OFFSET = 28;
     private static final int RDEV_OFFSET = 128;
     private static final int DEV_OFFSET = 136;
@@ -40,7 +43,8 @@ record CachedInode(boolean shutDown, String fileSystem, String blockDevice) {
             return new CachedInode(
                     result == -EIO,
                     result < 0 ? "" : number(found, DEV_OFFSET),
-                    (found.get(JAVA_CHAR, MODE_OFFSET) & S_IFMT) == S_IFBLK ? number(found, RDEV_OFFSET) : "");
+                    (found.get(JAVA_CHAR, MODE_OFFSET) & S_IFMT) == S_IFBLK ? number(found, RDEV_OFFSET) : "",
+                    (found.get(JAVA_LONG, ATTRIBUTES_OFFSET) & STATX_ATTR_IMMUTABLE) != 0);
         }
     }
 

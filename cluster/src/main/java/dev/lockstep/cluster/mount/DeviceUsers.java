@@ -54,7 +54,8 @@ final class DeviceUsers {
         Path process = Path.of("/proc/" + pid);
         try (Stream<Path> files = Files.list(process.resolve("fd"))) {
             if (Stream.concat(Stream.of("cwd", "root", "exe").map(process::resolve), files)
-                    .anyMatch(this::leadsHere)) {
+                            .anyMatch(this::leadsHere)
+                    || mapsFile(process)) {
                 found.add(describe(process));
             } else if (seenNamespaces.add(Files.readSymbolicLink(process.resolve("ns/mnt")))
                     && keepsMount(MountTable.read(process))) {
@@ -62,6 +63,15 @@ final class DeviceUsers {
             }
         } catch (IOException | UncheckedIOException _) {
             // The process has ended.
+        }
+    }
+
+    /// A library or a database may be mapped into memory without an open descriptor.
+    private boolean mapsFile(Path process) throws IOException {
+        String field = " %02x:%02x "
+                .formatted(Stream.of(number.split(":")).map(Integer::valueOf).toArray());
+        try (Stream<String> lines = Files.lines(process.resolve("maps"), StandardCharsets.ISO_8859_1)) {
+            return lines.anyMatch(it -> it.contains(field) && it.indexOf(field) < it.indexOf('/'));
         }
     }
 

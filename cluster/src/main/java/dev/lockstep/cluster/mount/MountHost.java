@@ -7,6 +7,7 @@ import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.volume.Inventory;
 import dev.lockstep.colo.PairTls;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -39,6 +40,25 @@ public record MountHost(String name, Path export, Task.Work<ClusterClient> servi
     public <A extends Record, R> R call(Call<A, R> call, A arguments) throws IOException, InterruptedException {
         try (ClusterClient client = service.run()) {
             return client.call(call, arguments);
+        }
+    }
+
+    /// Rejects a release that the service cannot record. A service that does not respond may be restarting, which an
+    /// unmount waits for.
+    void requireCatalog(String volume) throws IOException, InterruptedException {
+        ClusterClient client;
+        try {
+            client = service.run();
+        } catch (IOException _) {
+            return;
+        }
+        try (client) {
+            Inventory _ = client.call(Inventory.READ, new Inventory.Query(volume));
+        } catch (IOException e) {
+            throw new IOException(
+                    "the cluster cannot record its release (%s); repeat the command when the cluster is available, or pass --force"
+                            .formatted(e.getMessage()),
+                    e);
         }
     }
 

@@ -25,6 +25,9 @@ public record MountPoint(Path path, ClaimOwner owner) {
     private static final long FS_IOC_SETFLAGS = 0x40086602L;
     private static final int FS_IMMUTABLE_FL = 0x10;
     private static final int O_NONBLOCK = 04000;
+    private static final int OPEN_TREE = 428;
+    private static final int OPEN_TREE_CLONE = 1;
+    private static final int AT_FDCWD = -100;
 
     /// Protects the path, on which nothing is mounted, and runs the action that mounts it.
     public void cover(Task.Action mount) throws IOException, InterruptedException {
@@ -47,6 +50,22 @@ public record MountPoint(Path path, ClaimOwner owner) {
     /// Whether a volume was mounted here, and is gone although its owner has not unmounted it.
     public boolean lacksVolume() throws IOException {
         return MountTable.top(path).isEmpty() && accessMark("lgetxattr") >= 0;
+    }
+
+    /// Whether the path would reject writes without its mount. A copy of the parent's mount shows what lies beneath.
+    boolean isProtected() {
+        try (Arena arena = Arena.ofConfined()) {
+            long parent = Libc.text(arena, String.valueOf(path.getParent()));
+            long tree = Syscall.ofLong("syscall")
+                    .call(OPEN_TREE, AT_FDCWD, parent, OPEN_TREE_CLONE | Descriptor.O_CLOEXEC, 0, 0);
+            if (tree < 0) {
+                return false;
+            }
+            try (Descriptor _ = new Descriptor((int) tree)) {
+                return CachedInode.of("/proc/self/fd/" + tree + "/" + path.getFileName())
+                        .immutable();
+            }
+        }
     }
 
     /// Makes the path writable again, unless something is mounted on it.

@@ -217,8 +217,13 @@ public final class MountServer implements AutoCloseable {
                         + (request.claimed() ? "" : ", or pass --force"));
             }
         }
+        Unmounter unmounter = new Unmounter(present, host);
+        Optional<String> exposure = unmounter.findExposure();
+        if (exposure.isPresent()) {
+            throw new IOException(exposure.get());
+        }
         present.requireUnused();
-        var _ = new Unmounter(present, host).trySync();
+        var _ = unmounter.trySync();
         return true;
     }
 
@@ -235,7 +240,7 @@ public final class MountServer implements AutoCloseable {
         try {
             if (new Unmounter(mapping, host).unmount(mapping.mounts())) {
                 forget(mapping);
-                var _ = release(mapping, false);
+                release(mapping, false);
             }
         } catch (IOException e) {
             LOG.warn("cannot unmap {}: {}", mapping.state().source(), e.getMessage());
@@ -247,21 +252,18 @@ public final class MountServer implements AutoCloseable {
         mappings.remove(mapping.state().source());
     }
 
-    /// Ends the operator's claim, or with `force` also that of an orchestrator. Returns a warning if the cluster is
-    /// unavailable, which must not prevent an unmount.
-    private Optional<String> release(Mapping mapping, boolean force) throws InterruptedException {
+    /// Ends the operator's claim, or with `force` also that of an orchestrator.
+    private void release(Mapping mapping, boolean force) throws IOException, InterruptedException {
         String source = mapping.state().source();
         try {
             if (mapping.state().releases() || (force && MountCalls.isVolume(source))) {
                 Nothing _ = host.call(ClaimCalls.RELEASE, new ClaimCalls.Release(source, host.name(), force));
             }
-            return Optional.empty();
         } catch (IOException e) {
-            String warning =
-                    "this host may still hold %2$s (%1$s); run `lockstep volume unmap %2$s%3$s` when the cluster is available"
-                            .formatted(e.getMessage(), source, mapping.state().releases() ? "" : " --force");
-            LOG.warn("{}", warning);
-            return Optional.of(warning);
+            throw new IOException(
+                    "its device is removed or disabled, but this host may still hold it (%s); run `lockstep volume unmap %s%s` when the cluster is available"
+                            .formatted(e.getMessage(), source, mapping.state().releases() ? "" : " --force"),
+                    e);
         }
     }
 
@@ -308,6 +310,11 @@ public final class MountServer implements AutoCloseable {
             unmounter.disable();
         }
         boolean everywhere = List.of(before.source(), before.device()).contains(request.target());
+        boolean endsClaim = mapping.state().releases()
+                && (everywhere || before.directories().equals(List.of(request.target())));
+        if (endsClaim && !forStop && !request.force() && before.failure() == null) {
+            host.requireCatalog(before.source());
+        }
         boolean orchestrated = mapping.owner() == ClaimOwner.ORCHESTRATOR;
         return exclusively(before.source(), () -> {
             if (!mapping.equals(mappings.get(before.source()))) {
@@ -331,10 +338,11 @@ public final class MountServer implements AutoCloseable {
             if (!forStop && !(orchestrated && request.force())) {
                 mapping.releaseDirectories();
             }
-            Optional<String> held = removed || request.force() ? release(mapping, request.force()) : Optional.empty();
+            if (removed || request.force()) {
+                release(mapping, request.force());
+            }
             return new MountCalls.Attachment[] {
-                last.afterDetach(
-                        mapping.describe().directories(), held.or(() -> remains).orElse(null))
+                last.afterDetach(mapping.describe().directories(), remains.orElse(null))
             };
         });
     }
@@ -379,9 +387,8 @@ public final class MountServer implements AutoCloseable {
         FileSystem.thaw(freeze);
     }
 
-    /// Unmounts everything, and releases the operator's claims. A device that stays in use keeps its mounts, is
-    /// flushed,
-    /// and fails when the process ends.
+    /// Unmounts everything, and releases the operator's claims. A device that stays in use, or whose paths a workload
+    /// could write without it, keeps its mounts, is flushed, and fails when the process ends.
     @Override
     public void close() throws IOException {
         stopping = true;
@@ -404,6 +411,12 @@ public final class MountServer implements AutoCloseable {
 
     private MountCalls.Attachment[] detachBefore(Deadline deadline, Mapping mapping)
             throws IOException, InterruptedException {
+        if (new Unmounter(mapping, host).findExposure().isPresent()) {
+            if (mapping.failure() == null) {
+                mapping.fileSystem().sync();
+            }
+            return new MountCalls.Attachment[0];
+        }
         while (true) {
             try {
                 return detach(new MountCalls.Detach(mapping.state().source(), true, false), true);

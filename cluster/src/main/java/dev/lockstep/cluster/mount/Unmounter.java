@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.mount;
 
+import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.unix.MountTable;
 import java.io.IOException;
@@ -64,6 +65,18 @@ record Unmounter(Mapping mapping, MountHost host) {
         }
     }
 
+    /// Returns why only the orchestrator may remove the mounts; empty if no workload could write to the host's own
+    /// disk without them.
+    Optional<String> findExposure() throws IOException {
+        return mapping.mounts().stream()
+                .map(it -> new MountPoint(Path.of(it.path()), mapping.owner()))
+                .filter(it -> it.owner() == ClaimOwner.ORCHESTRATOR && !it.isProtected())
+                .findFirst()
+                .map(it ->
+                        "the path beneath %s is not immutable, so a workload could write to this host's own disk; delete all pods or tasks that use the volume, or run `umount` on that path if the orchestrator is gone"
+                                .formatted(it.path()));
+    }
+
     /// Saves the cached writes if the volume is available, and returns the task that may still be trying to.
     Task<Boolean> trySync() throws InterruptedException {
         Task<Boolean> sync = Task.onDisk(() -> {
@@ -92,6 +105,10 @@ record Unmounter(Mapping mapping, MountHost host) {
 
     /// Removes all mounts of a disabled device, even if they are in use. Returns why the device remains, if it does.
     Optional<String> unmountDisabled() throws IOException, InterruptedException {
+        Optional<String> exposure = findExposure();
+        if (exposure.isPresent()) {
+            return exposure.map(it -> "the disabled device stays mounted, because " + it);
+        }
         for (MountTable.Entry mount : mapping.mounts().reversed()) {
             FileSystem.unmount(mount, true);
         }
