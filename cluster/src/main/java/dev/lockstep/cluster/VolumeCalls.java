@@ -1,5 +1,6 @@
 package dev.lockstep.cluster;
 
+import java.util.Map;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
@@ -145,6 +146,12 @@ public final class VolumeCalls {
         }
     }
 
+    /// The result of `volume-use-reserve`.
+    ///
+    /// @param roomBytes how much the volume may now allocate on each host whose pool is nearly full
+    /// @param warnings the other hosts that could not grant space, each with the cause
+    public record Granted(Map<String, Long> roomBytes, List<String> warnings) {}
+
     /// The time-out of a command that waits for several slow steps in turn.
     private static final Duration LONG_TIMEOUT = Duration.ofMinutes(30);
 
@@ -172,6 +179,11 @@ public final class VolumeCalls {
             VolumeStatus.class);
     public static final Call<Move, VolumeStatus> MOVE = Call.command(
             "volume-move", "Requests that a replica moves to another host.", Move.class, VolumeStatus.class);
+    public static final Call<Named, Granted> USE_RESERVE = Call.command(
+            "volume-use-reserve",
+            "Lets a volume write into the reserve of its full pools for an hour.",
+            Named.class,
+            Granted.class);
     public static final Call<Verify, Compared> VERIFY = Call.command(
                     "volume-verify", "Runs `colo-verify` on a volume's primary.", Verify.class, Compared.class)
             .within(LONG_TIMEOUT);

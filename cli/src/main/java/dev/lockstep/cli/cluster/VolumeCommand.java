@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
 import dev.lockstep.cli.common.UsageError;
@@ -40,6 +41,7 @@ import picocli.CommandLine.Parameters;
             VerifyCommand.class,
             RecoverCommand.class,
             RestoreBlocksCommand.class,
+            VolumeCommand.UseReserve.class,
             VolumeCommand.Delete.class,
             VolumeCommand.Adopt.class
         },
@@ -56,7 +58,7 @@ public final class VolumeCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: create, list, status, resize, set, move, mount, unmount, map, unmap, verify, recover, restore-blocks, delete or adopt");
+                "a command is required: create, list, status, resize, set, move, mount, unmount, map, unmap, verify, recover, restore-blocks, use-reserve, delete or adopt");
     }
 
     /// Rejects a number of replicas below 1, which the client would take for the default.
@@ -179,6 +181,30 @@ public final class VolumeCommand implements Callable<Integer> {
                             iops,
                             bandwidth == null ? null : bandwidth.count()));
             printVolume(client, name, replicas != null && wait.waits());
+        }
+    }
+
+    @Command(
+            name = "use-reserve",
+            description = {
+                "Let a volume on full pools write, so that you can free space in it.",
+                "",
+                "For an hour, the volume may take about half of what remains of each pool's reserve. First stop the program that fills it. Then delete files, and run sync and fstrim. Data that a snapshot contains is freed only with that snapshot.",
+                "",
+                "If its writes still wait, repeat the command. If they never fit, give them up with `volume unmount --force` or `guest stop --force`, and repeat the command before you mount or start it again."
+            },
+            footer = {"", "Example:", "  lockstep volume use-reserve db"})
+    static final class UseReserve extends Named {
+        @Override
+        void run(ClusterClient client) throws IOException, InterruptedException {
+            VolumeCalls.Granted granted = client.call(VolumeCalls.USE_RESERVE, new VolumeCalls.Named(name));
+            granted.warnings().forEach(it -> printProgress("warning: " + it));
+            List<String> rooms = new ArrayList<>();
+            granted.roomBytes().forEach((host, bytes) -> rooms.add("%s on %s".formatted(Sizes.human(bytes), host)));
+            print(
+                    RecordJson.tree(granted),
+                    "For an hour, %s may take %s. Now delete files in it, and run sync and fstrim."
+                            .formatted(name, String.join(", ", rooms)));
         }
     }
 

@@ -32,7 +32,8 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class ReplicaSpace {
     private static final String REMEDY =
-            "add space, delete snapshots, discard data (fstrim), or delete or move volumes";
+            "add space, delete snapshots, move volumes, or delete files that no snapshot contains and run sync and fstrim";
+    private static final String IF_STUCK = ". If that hangs or a guest is paused, stop the writing program, and run `lockstep volume use-reserve %s`";
 
     /// The arguments of `x-host-usage`.
     ///
@@ -149,7 +150,7 @@ public final class ReplicaSpace {
                                         ? "the pool is full, apart from a reserve of at most %d MiB"
                                                 .formatted(Math.ceilDiv(space.reserveBytes(), 1 << 20))
                                         : "the pool is nearly full",
-                                REMEDY)));
+ REMEDY + (space.isFull() ? IF_STUCK.formatted("VOLUME") : ""))));
     }
 
     /// Describes a volume of which fewer than the minimum number of replicas have space.
@@ -159,7 +160,7 @@ public final class ReplicaSpace {
                         .anyMatch(report -> space(report).isFull()))
                 .toList();
         return Optional.of("writes that need space fail, because the pool is full on %s; %s"
-                        .formatted(String.join(" and ", full), REMEDY))
+                        .formatted(String.join(" and ", full), REMEDY + IF_STUCK.formatted(volume.name())))
                 .filter(_ -> !full.isEmpty()
                         && volume.hosts().size() - full.size() < (volume.hosts().size() > 2 ? 2 : 1))
                 .map(text ->

@@ -1,5 +1,8 @@
 package dev.lockstep.cluster.pool;
 
+import org.jspecify.annotations.Nullable;
+import dev.lockstep.cluster.runtime.Deadline;
+import java.time.Duration;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
@@ -22,6 +25,9 @@ import java.util.function.Supplier;
 ///
 /// A measurement permits writes of a fraction of the free space for one second, and those need no system call. Only a
 /// write that may not fit is compared with the image's holes.
+///
+/// A file system must write before it can discard. Each replica therefore has a small allowance within the reserve,
+/// and the operator can [#grant] it more.
 ///
 /// @hidden
 public final class Reserve {
@@ -47,6 +53,16 @@ public final class Reserve {
     /// The assumed unit of allocation.
     private static final int BLOCK_BYTES = 4096;
 
+    private static final long ALLOWANCE_BYTES_MAX = 16 << 20;
+
+    /// Larger writes, which are probably file data, leave half of the allowance to metadata.
+    private static final int SMALL_WRITE_BYTES = 64 << 10;
+
+    private static final Duration GRANT_DURATION = Duration.ofHours(1);
+
+    /// @param floorBytes the free space that writes leave until the `end`
+    private record Grant(long floorBytes, Deadline end) {}
+
     private final Supplier<Pool.Space> space;
     private final Supplier<Purpose> purpose;
 
@@ -58,6 +74,14 @@ public final class Reserve {
 
     /// What the writes in flight may allocate, which a measurement does not show yet.
     private final AtomicLong pendingBytes = new AtomicLong();
+
+    /// The used part of the allowance. Discards and ample space restore it.
+    private final AtomicLong spentBytes = new AtomicLong();
+
+    private volatile @Nullable Grant grant;
+
+    /// Accounts for the data of the replica's snapshots; null before [#guardSnapshots].
+    private volatile @Nullable Reserve snapshots;
 
     private volatile long measuredNanos = Time.nanos();
 
@@ -86,10 +110,11 @@ public final class Reserve {
     /// @param pool measures the file system of the snapshots, which is not that of an adopted image
     public SpaceGuard guardSnapshots(Supplier<Pool.Space> pool) {
         Reserve own = new Reserve(pool, purpose);
+        snapshots = own;
         return new SpaceGuard() {
             @Override
             public void admit(long bytes) throws BlockException {
-                if (!own.takeCredit(bytes) && bytes > own.measureRoom(bytes, pendingBytes.get())) {
+                if (!own.takeCredit(bytes) && !own.fits(bytes, pendingBytes.get(), () -> bytes)) {
                     rejectedNanos = OptionalLong.of(Time.nanos());
                     throw noSpaceFor("the data of snapshots");
                 }
@@ -111,20 +136,51 @@ public final class Reserve {
                 "No space left in the pool for %s; delete snapshots, or add space".formatted(what));
     }
 
-    /// Renews the credit, and returns how much may be allocated.
+    /// Lets the replica take half of what remains of the reserve, apart from its last eighth, for an hour. A client that
+    /// keeps writing thus leaves space for another attempt. It blocks.
     ///
-    /// @param neededBytes what the caller may allocate
+    /// @return how much the replica may now allocate; empty if its file system is not nearly full
+    public OptionalLong grant() {
+        Reserve journal = snapshots;
+        OptionalLong forSnapshots = journal == null ? OptionalLong.empty() : journal.grant();
+        Pool.Space now = measure(space);
+        if (now.totalBytes() == 0 || now.copyBytes() > 0) {
+            return forSnapshots;
+        }
+        long last = now.reserveBytes() / 8;
+        long floor = (last + Math.clamp(now.freeBytes(), last, now.reserveBytes())) / 2;
+        grant = new Grant(floor, Deadline.after(GRANT_DURATION));
+        return OptionalLong.of(Math.max(0, now.freeBytes() - floor));
+    }
+
+    /// Renews the credit, and returns whether a write may proceed.
+    ///
+    /// @param neededBytes the most that the write may allocate
     /// @param earlierBytes what the writes that began earlier may allocate
-    private long measureRoom(long neededBytes, long earlierBytes) {
+    /// @param exactBytes determines what the write allocates
+    private boolean fits(long neededBytes, long earlierBytes, IoCall<Long> exactBytes) throws BlockException {
         Pool.Space now = measure(space);
         Purpose current = purpose.get();
         long reserve = now.reserveBytes();
         long left = now.totalBytes() == 0 ? Long.MAX_VALUE : now.freeBytes() - earlierBytes;
         borrowing = left - neededBytes < reserve && (borrowing || current == Purpose.RESYNC);
         long limit = current == Purpose.COPY ? 2 * reserve : borrowing ? reserve / 2 : reserve;
+        Grant granted = grant;
+        if (now.copyBytes() > 0) {
+            spentBytes.set(0);
+        } else if (granted != null && current != Purpose.COPY && !granted.end().hasPassed()) {
+            limit = Math.min(limit, granted.floorBytes());
+        }
         creditBytes.set(Math.max(0, left - neededBytes - limit) / SHARES);
         measuredNanos = Time.nanos();
-        return Math.max(0, left - limit);
+        long room = Math.max(0, left - limit);
+        long bytes = neededBytes <= room ? neededBytes : exactBytes.run();
+        return bytes <= room || (current != Purpose.COPY && left - bytes >= reserve / 3 && takeAllowance(bytes, reserve));
+    }
+
+    private boolean takeAllowance(long bytes, long reserveBytes) {
+        long allowance = Math.min(reserveBytes / 8, ALLOWANCE_BYTES_MAX) / (bytes > SMALL_WRITE_BYTES ? 2 : 1);
+        return spentBytes.getAndUpdate(spent -> spent + bytes <= allowance ? spent + bytes : spent) + bytes <= allowance;
     }
 
     /// Like the write that needs it, a measurement cannot be interrupted.
@@ -178,7 +234,10 @@ public final class Reserve {
         @Override
         public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
             if (flags.contains(WriteFlag.MAY_UNMAP)) {
-                child.zero(offset, length, flags);
+                release(offset, length, () -> {
+child.zero(offset, length, flags);
+return true;
+});
                 return;
             }
             allocate(offset, length, () -> {
@@ -186,6 +245,21 @@ public final class Reserve {
                 return true;
             });
         }
+
+        @Override
+        public void discard(long offset, long length) throws BlockException {
+            release(offset, length, () -> {
+child.discard(offset, length);
+return true;
+});
+}
+
+/// Returns the space that a discard frees to the allowance.
+private void release(long offset, long length, IoCall<Boolean> discard) throws BlockException {
+long bytes = spentBytes.get() == 0 ? 0 : Math.max(0, length - holeBytes(offset, length));
+boolean _ = discard.run();
+spentBytes.updateAndGet(spent -> Math.max(0, spent - bytes));
+}
 
         private void allocate(long offset, long length, IoCall<Boolean> write) throws BlockException {
             long bytes = blockBytes(offset, length);
@@ -208,9 +282,7 @@ public final class Reserve {
 
         /// @param earlierBytes what the writes that began before this one may allocate
         private void admit(long offset, long length, long earlierBytes) throws BlockException {
-            long needed = blockBytes(offset, length);
-            long room = measureRoom(needed, earlierBytes);
-            if (needed > room && holeBytes(offset, length) > room) {
+            if (!fits(blockBytes(offset, length), earlierBytes, () -> holeBytes(offset, length))) {
                 throw BlockException.at(
                         BlockException.Kind.NO_SPACE,
                         this,

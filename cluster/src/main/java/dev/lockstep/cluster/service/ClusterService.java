@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.cluster.volume.ReserveCommands;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.backup.BackupService;
@@ -162,6 +163,7 @@ public final class ClusterService implements AutoCloseable {
         register(new VerifyCommands(host, scrubber).commands());
         register(new CloneCommands(host, creation, clones, guests).commands());
         register(new RecoveryCommands(host, workers, guests).commands());
+        register(new ReserveCommands(host, workers).commands());
         Address socket = host.config().control();
         if (socket != null) {
             Address _ = control.listen(socket);

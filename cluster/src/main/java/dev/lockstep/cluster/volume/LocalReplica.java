@@ -91,6 +91,11 @@ final class LocalReplica {
         return failure == null && lacksSpace() ? NO_SPACE : failure;
     }
 
+    /// Returns the reserve of the running replica. Thread-safe.
+    Optional<Reserve> reserve() {
+        return Optional.ofNullable(reserve);
+    }
+
     /// Whether the volume continues without this replica because its pool is full.
     private boolean lacksSpace() {
         Reserve kept = reserve;

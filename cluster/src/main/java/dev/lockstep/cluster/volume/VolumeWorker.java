@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -144,6 +145,11 @@ public final class VolumeWorker {
                         .flatMap(MemberNode::copyStatus)
                         .filter(it -> it.disk() == DiskState.UP_TO_DATE)
                         .isEmpty();
+    }
+
+    /// Returns the reserve of the running replica. It does not block.
+    Optional<Reserve> reserve() {
+        return replica.reserve();
     }
 
     /// Whether the last run has found nothing to serve or to delete.

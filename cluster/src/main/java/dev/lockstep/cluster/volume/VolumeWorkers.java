@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Links;
@@ -149,6 +150,11 @@ public final class VolumeWorkers implements AutoCloseable {
         VolumeWorker worker = workers.get(name);
         VolumeRecord volume = host.view().catalog().volumes().get(name);
         return volume != null && volume.hosts().contains(host.name()) && (worker == null || worker.isStarting());
+    }
+
+    /// Returns the reserve of a volume's replica; empty if none runs here.
+    Optional<Reserve> reserve(String name) {
+        return Optional.ofNullable(workers.get(name)).flatMap(VolumeWorker::reserve);
     }
 
     /// Makes the worker of a volume look at its replica now.
