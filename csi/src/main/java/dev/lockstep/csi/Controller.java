@@ -192,7 +192,7 @@ record Controller(MountHost host) {
             long growth = size - Volumes.require(cluster, id).sizeBytes();
             try (var client = host.service().run()) {
                 if (client.volume(id).members().stream()
-                        .anyMatch(it -> cluster.roomBytes().getOrDefault(it.host(), 0L) < growth)) {
+                        .anyMatch(it -> cluster.eventualRoomBytes().getOrDefault(it.host(), 0L) < growth)) {
                     throw rejection(Status.OUT_OF_RANGE, String.valueOf(e.getMessage()));
                 }
             }

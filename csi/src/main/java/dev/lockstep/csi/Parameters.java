@@ -1,5 +1,6 @@
 package dev.lockstep.csi;
 
+import java.util.function.ToLongBiFunction;
 import static dev.lockstep.csi.Rpc.rejection;
 
 import dev.lockstep.block.open.Numbers;
@@ -79,20 +80,30 @@ record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond) {
 
     /// Returns the size of the largest volume that could be created.
     long largestBytes(Inventory cluster) {
-        return cluster.roomBytes().values().stream()
-                .sorted(Comparator.reverseOrder())
-                .skip(replicasIn(cluster) - 1L)
-                .findFirst()
-                .orElse(0L);
+        return capacity(cluster, (room, copies) -> copies <= room.size() ? room.get(copies - 1) : 0);
     }
 
-    /// Returns the sum of the sizes of the volumes that could be created. The replicas of a volume need different
-    /// hosts, so the largest hosts may not be filled.
+    /// Returns the sum of the sizes of the volumes that could be created.
     long availableBytes(Inventory cluster) {
-        List<Long> room = cluster.roomBytes().values().stream()
-                .sorted(Comparator.reverseOrder())
-                .toList();
+        return capacity(cluster, Parameters::totalBytes);
+    }
+
+    /// A volume needs room for its writes now, and for all its replicas when the hosts that are away return.
+    ///
+    /// @param measure takes the hosts' room in descending order, and a number of copies
+    private long capacity(Inventory cluster, ToLongBiFunction<List<Long>, Integer> measure) {
         int copies = replicasIn(cluster);
+        return Math.min(
+                measure.applyAsLong(descending(cluster.roomBytes()), VolumeRecord.minimumReplicas(copies)),
+                measure.applyAsLong(descending(cluster.eventualRoomBytes()), copies));
+    }
+
+    private static List<Long> descending(Map<String, Long> room) {
+        return room.values().stream().sorted(Comparator.reverseOrder()).toList();
+    }
+
+    /// The replicas of a volume need different hosts, so the largest hosts may not be filled.
+    private static long totalBytes(List<Long> room, int copies) {
         long available = Long.MAX_VALUE;
         for (int largest = 0; largest < copies; largest++) {
             available = Math.min(

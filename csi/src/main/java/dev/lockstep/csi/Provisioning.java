@@ -117,7 +117,7 @@ record Provisioning(MountHost host, Snapshots snapshots) {
         if (size > parameters.largestBytes(cluster)) {
             throw rejection(
                     Status.RESOURCE_EXHAUSTED,
-                    "fewer than %d hosts are online and have room for %d MiB; see `lockstep cluster status`, add space, or request fewer replicas"
+                    "too few hosts are online and have room for %d replicas of %d MiB; see `lockstep cluster status`, add space, or request fewer replicas"
                             .formatted(replicas, Math.ceilDiv(size, 1 << 20)));
         }
         if (!request.hasVolumeContentSource()) {

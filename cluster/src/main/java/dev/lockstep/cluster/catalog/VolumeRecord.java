@@ -134,6 +134,11 @@ public record VolumeRecord(
         return new VolumeRecord(name, id, sizeBytes, replicas, hosts, surplus, null, membershipId, sha256);
     }
 
+    /// Returns how many of a volume's replicas its writes need.
+    public static int minimumReplicas(int replicas) {
+        return replicas > 2 ? 2 : 1;
+    }
+
     /// Returns the number of replicas that a new volume gets by default in a cluster with this many hosts.
     public static int defaultReplicas(int hosts) {
         return Math.clamp(hosts, 2, REPLICAS_DEFAULT);

@@ -162,7 +162,7 @@ public final class ReplicaSpace {
         return Optional.of("writes that need space fail, because the pool is full on %s; %s"
                         .formatted(String.join(" and ", full), REMEDY + IF_STUCK.formatted(volume.name())))
                 .filter(_ -> !full.isEmpty()
-                        && volume.hosts().size() - full.size() < (volume.hosts().size() > 2 ? 2 : 1))
+                        && volume.hosts().size() - full.size() < VolumeRecord.minimumReplicas(volume.hosts().size()))
                 .map(text ->
                         Note.of(text, full.stream().map(ReplicaSpace::addSpace).toList()));
     }

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.plan;
 
+import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RepairRecord;
@@ -23,6 +24,9 @@ import java.util.stream.Stream;
 public final class Placement {
     /// A pool with less free space is full, whatever its capacity.
     private static final long FREE_BYTES_MIN = 16 << 20;
+
+    /// Stands for the free space of a pool that cannot be measured. A sum over all hosts does not overflow.
+    private static final long UNKNOWN_FREE_BYTES = 1L << 50;
 
     /// The multiplier of Fibonacci hashing.
     private static final long GOLDEN_RATIO = 0x9e3779b97f4a7c15L;
@@ -83,15 +87,34 @@ public final class Placement {
                         : "%s has only %d MiB free in its pool".formatted(host.name(), presence.freeBytes() >> 20));
     }
 
-    /// Returns the size of the largest replica of a new volume that a host could receive.
+    /// Returns the size of the largest replica of a new volume that a host could receive now.
     public long roomBytes(HostRecord host) {
-        var presence = view.online().get(host.name());
-        if (host.mode() != HostRecord.Mode.ACTIVE || presence == null || presence.freeBytes() < FREE_BYTES_MIN) {
+        return host.mode() == HostRecord.Mode.ACTIVE && freeBytes(host).isPresent() && !links.isIsolated(host.name())
+                ? eventualRoomBytes(host)
+                : 0;
+    }
+
+    /// Returns the size of the largest replica that a host may be able to receive once it is online and active.
+    public long eventualRoomBytes(HostRecord host) {
+        long free = freeBytes(host).orElse(UNKNOWN_FREE_BYTES);
+        if (free < FREE_BYTES_MIN) {
             return 0;
         }
-        return host.capacityBytes() > 0
-                ? Math.max(0, host.capacityBytes() - provisionedBytes(host.name()))
-                : presence.freeBytes();
+        return host.capacityBytes() > 0 ? Math.max(0, host.capacityBytes() - provisionedBytes(host.name())) : free;
+    }
+
+    private Optional<Long> freeBytes(HostRecord host) {
+        return Optional.ofNullable(view.online().get(host.name()))
+                .filter(it -> it.poolFault() == null)
+                .map(Presence::freeBytes);
+    }
+
+    /// Whether the cluster has hosts for all replicas of a volume, if those that are away or drained return.
+    public boolean canComplete(VolumeRecord volume) {
+        return view.catalog().presentHosts().stream()
+                        .filter(it -> volume.hosts().contains(it.name()) || eventualRoomBytes(it) >= volume.sizeBytes())
+                        .count()
+                >= volume.replicas();
     }
 
     /// Describes why the hosts without a replica of a volume cannot receive one.

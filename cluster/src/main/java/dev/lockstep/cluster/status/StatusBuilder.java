@@ -151,7 +151,7 @@ public final class StatusBuilder {
     }
 
     private void addNotes(ProblemGroups problems, List<Examined> volumes, List<GuestStatus> guests) {
-        Suspects suspects = new Suspects(reports, links);
+        Suspects suspects = new Suspects(reports, view.catalog().presentNames(_ -> true), links);
         Map<String, List<Cause>> blocking = new HashMap<>();
         for (Examined volume : volumes) {
             String name = volume.status().name();

@@ -15,13 +15,14 @@ import java.util.stream.Stream;
 /// Names the causes that would explain a note on a volume or a guest, if they are present. It does no I/O.
 ///
 /// @param reports the reports of the hosts that have responded
-record Suspects(Map<String, HostReport> reports, Reachability links) {
+/// @param hosts the names of the cluster's hosts
+record Suspects(Map<String, HostReport> reports, List<String> hosts, Reachability links) {
     List<Cause> of(VolumeStatus volume, Symptom symptom) {
         return switch (symptom.kind()) {
             case UNAVAILABLE ->
                 Stream.concat(Stream.of(Cause.FAULT), ofMembers(volume).stream())
                         .toList();
-            case DEGRADED, REBUILDING, NO_HOST, SNAPSHOT_COPIES -> ofMembers(volume);
+            case DEGRADED, REBUILDING, NO_HOST, SNAPSHOT_COPIES -> Stream.concat(ofMembers(volume).stream(), ofUnplaced(volume)).toList();
             case STRANDED -> List.of(Cause.LINKS);
             case NO_SPACE ->
                 volume.members().stream()
@@ -60,6 +61,14 @@ record Suspects(Map<String, HostReport> reports, Reachability links) {
             }
         }
         return causes;
+    }
+
+    /// Returns the suspects for the replicas that have no host yet.
+    private Stream<Cause> ofUnplaced(VolumeStatus volume) {
+        return hosts.stream()
+                .filter(host -> volume.members().size() < volume.replicas()
+                        && volume.members().stream().noneMatch(it -> it.host().equals(host)))
+                .flatMap(host -> ofHost(host).stream());
     }
 
     private List<Cause> ofHost(String host) {

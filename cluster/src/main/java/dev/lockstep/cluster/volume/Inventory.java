@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import java.util.Objects;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -27,8 +28,14 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param volumes in the order of their names
 /// @param roomBytes for each host, the size of the largest replica that it could receive
+/// @param eventualRoomBytes for each host, its [Placement#eventualRoomBytes]
 /// @hidden
-public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
+public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<String, Long> eventualRoomBytes) {
+    public Inventory {
+        // Release 754cf931 omits it, and needs a host for every replica at once.
+        eventualRoomBytes = Objects.requireNonNullElse(eventualRoomBytes, roomBytes);
+    }
+
     public record Query(
             @Argument("Only volumes whose names begin with this.")
             String prefix) {}
@@ -76,7 +83,8 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
                             .map(it -> describe(view, it))
                             .toList(),
                     view.catalog().presentHosts().stream()
-                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)));
+                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)),
+ view.catalog().presentHosts().stream().collect(Collectors.toMap(HostRecord::name, new Placement(view)::eventualRoomBytes)));
         });
     }
 

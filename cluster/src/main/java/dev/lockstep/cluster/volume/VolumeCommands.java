@@ -104,7 +104,7 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
     }
 
     static boolean isInSync(VolumeStatus status) {
-        return status.inSync() >= status.replicas();
+        return status.inSync() >= Math.min(status.replicas(), status.members().size());
     }
 
     static int count(long replicas) {
@@ -239,7 +239,7 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
         }
         Placement placement = new Placement(view);
         VolumeRecord trial = placement.fill(next);
-        if (next.replicas() > volume.replicas() && trial.hosts().size() < next.replicas()) {
+        if (next.replicas() > volume.replicas() && !placement.canComplete(trial)) {
             throw new IOException("%d replicas need %d hosts, and %d can have one (%s); add hosts or space"
                     .formatted(next.replicas(), next.replicas(), trial.hosts().size(), placement.obstacles(trial)));
         }

@@ -54,7 +54,8 @@ public final class VolumeCreation implements AutoCloseable {
         cleaner.start();
     }
 
-    /// Creates an empty volume whose replicas are in sync. The caller must pass its ID to [#end].
+    /// Creates an empty volume whose replicas are in sync. While hosts are away, it may have only as many as its writes
+    /// need. The caller must pass its ID to [#end].
     ///
     /// @param replicas null for the default
     /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
@@ -109,11 +110,11 @@ public final class VolumeCreation implements AutoCloseable {
                 new VolumeRecord.Origin(host.name(), Map.of()),
                 null,
                 sha256));
-        if (volume.hosts().size() < count) {
+        // The planner adds the replicas whose hosts are away.
+        int needed = placement.canComplete(volume) ? VolumeRecord.minimumReplicas(count) : count;
+        if (volume.hosts().size() < needed) {
             throw new IOException(
-                    "it needs %d hosts with room for %d MiB, and %d %s available (%s); add hosts or space, or pass a lower --replicas"
-                            .formatted(
-                                    count,
+                    "it needs %d %s with room for %d MiB, and %d %s available (%s); bring back or add hosts, add space, or pass a lower --replicas".formatted(needed, needed == 1 ? "host" : "hosts",
                                     Math.ceilDiv(sizeBytes, 1 << 20),
                                     volume.hosts().size(),
                                     volume.hosts().size() == 1 ? "is" : "are",
