@@ -7,7 +7,8 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import java.util.List;
 import java.util.Optional;
 
-/// The only hosts on which a guest may run, because of its [GuestPolicy] or its [Passthrough] devices.
+/// The only hosts on which a guest may run, because of its [GuestPolicy], its [Passthrough] devices, or the
+/// [unchecked][DomainNeeds#unchecked] parts of its definition.
 ///
 /// @param note the cause and the remedy
 record HostLimit(List<String> hosts, Note note) {
@@ -25,8 +26,13 @@ record HostLimit(List<String> hosts, Note note) {
                             .formatted(String.join(", ", names), set.command()))));
         }
         List<String> devices = Passthrough.devices(guest);
+        Advice edit = Advice.to(Action.EDIT_DOMAIN).onGuest(guest.name()).onHost(guest.host());
         if (devices.isEmpty()) {
-            return Optional.empty();
+            return Optional.of(DomainNeeds.unchecked(guest.definition().xml()))
+                    .filter(parts -> !parts.isEmpty())
+                    .map(parts -> "hosts cannot check its %s. Name the hosts that have what it needs with %s, or remove that with `lockstep guest edit` on %s"
+                            .formatted(String.join(" and ", parts), set.command(), guest.host()))
+                    .map(text -> new HostLimit(List.of(guest.host()), Note.of(text, set, edit)));
         }
         Optional<String> owner = Passthrough.owner(view, guest, devices);
         return Optional.of(new HostLimit(
@@ -39,6 +45,6 @@ record HostLimit(List<String> hosts, Note note) {
                                         owner.orElse("its original host"),
                                         set.command()),
                         set,
-                        Advice.to(Action.EDIT_DOMAIN).onGuest(guest.name()).onHost(guest.host()))));
+                        edit)));
     }
 }

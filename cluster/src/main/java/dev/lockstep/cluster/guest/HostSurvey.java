@@ -86,12 +86,21 @@ final class HostSurvey {
         return all;
     }
 
+    /// Names a need that is not met, such as `the interface br0 of the network lan`.
+    private static String describe(String need, Set<String> missing) {
+        return missing.stream()
+                .filter(it -> it.startsWith(need + "\t"))
+                .findAny()
+                .map(it -> "the %s of the %s".formatted(it.substring(need.length() + 1), need))
+                .orElse("the " + need);
+    }
+
     private List<String> lacks(Guest guest, Set<String> missing, Libvirt.Memory memory) throws IOException {
         boolean here = guest.writers().contains(host.name());
         List<String> lacks = new ArrayList<>();
         needs.getOrDefault(guest.definition(), Set.of()).stream()
                 .filter(it -> missing.contains(it) && !(here && it.startsWith(DomainNeeds.PORT)))
-                .forEach(it -> lacks.add("the " + it));
+                .forEach(it -> lacks.add(describe(it, missing)));
         lacks.addAll(Passthrough.lacks(catalog.store().view(), guest, host.libvirt()));
         if (!here) {
             lacks.addAll(MemoryNeed.of(guest.definition()).lacks(memory));

@@ -140,7 +140,8 @@ public interface Libvirt {
     /// @param socket the NBD socket of the cluster
     void switchNvram(String uuid, String path, String volume, Path socket) throws IOException;
 
-    /// Returns those of some needs, such as `network default`, that this host does not meet.
+    /// Returns those of some needs, such as `network default`, that this host does not meet. If the cause is something
+    /// that a need leads to, the result also has the need, a tab and that cause, such as `interface br0`.
     Set<String> missing(Set<String> needs) throws IOException;
 
     /// Checks a definition against this host's QEMU, CPU and other domains, without defining or starting it. Returns

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.guest;
 
 import java.io.IOException;
-import java.net.BindException;
+
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.nio.file.Files;
@@ -52,8 +52,8 @@ record LinuxMachine(Path root) {
             socket.setReuseAddress(true);
             socket.bind(new InetSocketAddress(address, port));
             return false;
-        } catch (IOException e) {
-            return e instanceof BindException;
+        } catch (IOException _) {
+ return true;
         }
     }
 

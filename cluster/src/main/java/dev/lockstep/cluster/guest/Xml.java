@@ -1,5 +1,7 @@
 package dev.lockstep.cluster.guest;
 
+import org.w3c.dom.NamedNodeMap;
+import java.util.stream.Stream;
 import java.io.IOException;
 import java.io.StringReader;
 import java.io.StringWriter;
@@ -43,18 +45,35 @@ record Xml(Element element) {
     List<Xml> all(String path) {
         List<Xml> found = List.of(this);
         for (String tag : path.split("/", -1)) {
-            found = found.stream().flatMap(it -> it.children(tag).stream()).toList();
+            found = found.stream().flatMap(it -> it.children().stream()).filter(it -> it.tag().equals(tag)).toList();
         }
         return found;
     }
 
-    private List<Xml> children(String tag) {
+    List<Xml> children() {
         NodeList nodes = element.getChildNodes();
         return IntStream.range(0, nodes.getLength())
                 .mapToObj(nodes::item)
-                .filter(node -> node instanceof Element && node.getNodeName().equals(tag))
+                .filter(node -> node instanceof Element )
                 .map(node -> new Xml((Element) node))
                 .toList();
+    }
+
+    String tag() {
+        return element.getTagName();
+    }
+
+    /// Returns the tag and the type for a message, such as `<audio type='alsa'>`.
+    String describe() {
+        return get("type").isEmpty() ? "<%s>".formatted(tag()) : "<%s type='%s'>".formatted(tag(), get("type"));
+    }
+
+    /// Returns the values of the attributes, and the text if there are no children.
+    Stream<String> values() {
+        NamedNodeMap attributes = element.getAttributes();
+        return Stream.concat(
+                IntStream.range(0, attributes.getLength()).mapToObj(it -> attributes.item(it).getNodeValue()),
+                children().isEmpty() ? Stream.of(content().strip()) : Stream.empty());
     }
 
     Optional<Xml> first(String path) {

@@ -92,6 +92,22 @@ class GuestPlacementTest {
     }
 
     @Test
+    void an_unchecked_part_binds_the_guest_until_its_hosts_are_named() throws IOException {
+        GuestSite.runEmpty(site -> {
+            add(site, domain(site).withDevice("<audio id='1' type='alsa'/>").xml());
+            awaitWarning(site, ALONE + "; hosts cannot check its <audio type='alsa'>");
+            assertRejected("cannot check", () -> site.migrate(VM, "bravo"));
+
+            site.alpha.powerOff();
+            Time.sleep(FAILOVER_TIME);
+            assertEquals(1, site.site.hypervisors().boots(VM));
+            setHosts(site, "alpha", "charlie");
+            awaitOn(site, site.charlie, 2);
+            site.alpha.start();
+        });
+    }
+
+    @Test
     void a_rejection_that_the_running_host_shares_is_reported_but_prevents_no_attempt() throws IOException {
         GuestSite.runEmpty(site -> {
             add(site, domain(site).xml());
