@@ -1,6 +1,5 @@
 package dev.lockstep.cluster;
 
-import java.util.Map;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
@@ -9,6 +8,7 @@ import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 

@@ -1,6 +1,5 @@
 package dev.lockstep.csi;
 
-import java.util.function.ToLongBiFunction;
 import static dev.lockstep.csi.Rpc.rejection;
 
 import dev.lockstep.block.open.Numbers;
@@ -13,6 +12,7 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.function.ToLongBiFunction;
 import org.jspecify.annotations.Nullable;
 
 /// The parameters of a storage class.

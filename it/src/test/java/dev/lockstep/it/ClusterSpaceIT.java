@@ -14,6 +14,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.node.MemberNode;
@@ -21,6 +22,7 @@ import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
 import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
@@ -114,6 +116,40 @@ class ClusterSpaceIT {
             TestSnapshots.on(cluster, host).assertFilled("vm1@new", 5, 5, 5, 5, 5, 9, 9, 9, 9, 12, 12, 12, 0);
         }
         HOSTS.forEach(host -> assertSame(nodes.get(HOSTS.indexOf(host)), node(host)));
+    }
+
+    @Test
+    void a_volume_can_write_what_precedes_a_discard_on_full_pools() throws Exception {
+        VolumeStatus created = cluster.on("a").create("vm1", VOLUME_BYTES, 3);
+        VolumeCalls.Named named = new VolumeCalls.Named("vm1");
+        assertRejected("none of its pools is full", () -> cluster.on("b").call(VolumeCalls.USE_RESERVE, named));
+        try (RemoteDevice disk = cluster.open("a", "vm1")) {
+            write(disk, 1);
+            var _ = TestSnapshots.on(cluster, "a").create("vm1@old");
+            fill(disk, 1, 12);
+            for (String host : HOSTS) {
+                Path _ = fillPool(host, 2 * MIB);
+            }
+            assertRejected("No space left", () -> disk.write(40 * MIB, ByteBuffer.allocate(4 * MIB), WriteFlag.NONE));
+            // One block needs a before-image, and the other is new.
+            write(disk, 1);
+            write(disk, 2);
+            ByteBuffer cached = ByteBuffer.wrap("x".repeat(MIB / 4).getBytes(StandardCharsets.US_ASCII));
+            assertRejected("No space left", () -> disk.write(20 * MIB, cached.duplicate(), WriteFlag.NONE));
+            cluster.awaitAttention("b", "`lockstep volume use-reserve vm1`");
+
+            assertEquals(
+                    Set.copyOf(HOSTS),
+                    cluster.on("b")
+                            .call(VolumeCalls.USE_RESERVE, named)
+                            .roomBytes()
+                            .keySet());
+            disk.write(20 * MIB, cached, WriteFlag.NONE);
+            disk.discard(MIB, 11 * MIB);
+            fill(disk, 50, 53);
+        }
+        cluster.awaitHealthy("a");
+        assertEqualImages(created);
     }
 
     @Test

@@ -191,7 +191,7 @@ public final class VolumeCommand implements Callable<Integer> {
                 "",
                 "For an hour, the volume may take about half of what remains of each pool's reserve. First stop the program that fills it. Then delete files, and run sync and fstrim. Data that a snapshot contains is freed only with that snapshot.",
                 "",
-                "If its writes still wait, repeat the command. If they never fit, give them up with `volume unmount --force` or `guest stop --force`, and repeat the command before you mount or start it again."
+                "If its cached writes do not fit, free space in another volume. Otherwise run `volume unmount --force` or `guest stop --force`, which loses them, and repeat this command before you mount or start it again."
             },
             footer = {"", "Example:", "  lockstep volume use-reserve db"})
     static final class UseReserve extends Named {

@@ -149,6 +149,9 @@ final class QmpReplies {
                 ReplyTable.describe(sample(RotationProgress.class), List.of(RotationProgress.class)));
         replies.put("cluster-client-list", "Reply: a list of names (str).\n");
         replies.put("volume-copies", ReplyTable.describe(sample(VolumeCopies.class), List.of(VolumeCopies.class)));
+        replies.put(
+                "volume-use-reserve",
+                "Reply: `roomBytes` (how much the volume may take, by the host of each full pool), and `warnings` ([str]).\n");
         replies.put("guest-add", "Reply: as for [`guest-migrate`](#guest-migrate), and `warnings` ([str]).\n");
         replies.put("guest-create", "Reply: as for [`guest-migrate`](#guest-migrate).\n");
         replies.put(

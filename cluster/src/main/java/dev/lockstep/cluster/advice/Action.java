@@ -71,6 +71,8 @@ public enum Action {
     SALVAGE_IMAGE("volume create NEW --from COPY"),
     /// Move the replica of the `volume` away from the `host`.
     MOVE_VOLUME("volume move"),
+    /// Then delete and discard data in the `volume`.
+    USE_RESERVE("volume use-reserve {volume}"),
     KEEP_ONE_REPLICA("volume set {volume} --replicas 1"),
     /// The operator chooses the host.
     REPAIR_VOLUME("volume verify {volume} --repair --prefer HOST"),

@@ -67,7 +67,8 @@ final class DomainNeeds {
         take(FILE, "file", domain, "sysinfo/entry");
         take(CPUS, "cpuset", domain, "vcpu", "cputune/vcpupin", "cputune/emulatorpin", "cputune/iothreadpin");
         take(NODES, "nodeset", domain, "numatune/memory", "numatune/memnode");
-        if (all(domain, "vcpu", "numatune/memory").anyMatch(it -> it.get("placement").equals("auto"))) {
+        if (all(domain, "vcpu", "numatune/memory")
+                .anyMatch(it -> it.get("placement").equals("auto"))) {
             add("program", "numad");
         }
         for (Xml nvram : domain.all("os/nvram")) {
@@ -88,7 +89,9 @@ final class DomainNeeds {
             label.detach();
         }
         // libvirt creates only its default partition.
-        all(domain, "resource/partition").filter(it -> it.content().equals("/machine")).forEach(Xml::detach);
+        all(domain, "resource/partition")
+                .filter(it -> it.content().equals("/machine"))
+                .forEach(Xml::detach);
     }
 
     private void takeDevice(Xml device) {
@@ -130,10 +133,11 @@ final class DomainNeeds {
                 device.remove("source/alignsize", "source/pmem");
                 device.first("source").filter(it -> it.children().isEmpty()).ifPresent(Xml::detach);
             }
-            case "shmem" -> all(device, "server").filter(it -> !it.get("path").isEmpty()).forEach(it -> {
-                add(FILE, it.get("path"));
-                it.detach();
-            });
+            case "shmem" ->
+                all(device, "server").filter(it -> !it.get("path").isEmpty()).forEach(it -> {
+                    add(FILE, it.get("path"));
+                    it.detach();
+                });
             case "video" -> take(FILE, "rendernode", device, "model/acceleration");
             case "vsock" -> add(FILE, "/dev/vhost-vsock");
             default -> {}
@@ -167,7 +171,8 @@ final class DomainNeeds {
                 }
             }
         }
-        return !layer.has("source/reservations") && all(layer, "backingStore", "source/dataStore").allMatch(this::addLayer);
+        return !layer.has("source/reservations")
+                && all(layer, "backingStore", "source/dataStore").allMatch(this::addLayer);
     }
 
     private boolean takeInterface(Xml device) {
@@ -235,8 +240,11 @@ final class DomainNeeds {
         }
         addParent(graphics.get("socket"));
         addParent(graphics.get("listen", "socket"));
-        boolean renders = graphics.get("type").equals("egl-headless") || graphics.get("gl", "enable").equals("yes");
-        add(FILE, renders && graphics.get("gl", "rendernode").isEmpty() ? "/dev/dri" : graphics.get("gl", "rendernode"));
+        boolean renders = graphics.get("type").equals("egl-headless")
+                || graphics.get("gl", "enable").equals("yes");
+        add(
+                FILE,
+                renders && graphics.get("gl", "rendernode").isEmpty() ? "/dev/dri" : graphics.get("gl", "rendernode"));
         graphics.unset("socket", "passwd").remove("listen", "gl");
         return List.of("", "vnc", "spice", "egl-headless").contains(graphics.get("type"));
     }
@@ -283,7 +291,8 @@ final class DomainNeeds {
 
     /// Adds the directory of a file that a start creates, unless libvirt creates the directory too.
     private void addParent(String path) {
-        if (!path.matches("/(var/lib|run|var/run)/libvirt/qemu/(nvram|(channel/(target/)?)?(domain-)?-?[0-9]+-[^/]*)/[^/]*")) {
+        if (!path.matches(
+                "/(var/lib|run|var/run)/libvirt/qemu/(nvram|(channel/(target/)?)?(domain-)?-?[0-9]+-[^/]*)/[^/]*")) {
             add("directory", path.substring(0, Math.max(path.lastIndexOf('/'), 0)));
         }
     }

@@ -30,8 +30,9 @@ record HostLimit(List<String> hosts, Note note) {
         if (devices.isEmpty()) {
             return Optional.of(DomainNeeds.unchecked(guest.definition().xml()))
                     .filter(parts -> !parts.isEmpty())
-                    .map(parts -> "hosts cannot check its %s. Name the hosts that have what it needs with %s, or remove that with `lockstep guest edit` on %s"
-                            .formatted(String.join(" and ", parts), set.command(), guest.host()))
+                    .map(parts ->
+                            "hosts cannot check its %s. Name the hosts that have what it needs with %s, or remove that with `lockstep guest edit` on %s"
+                                    .formatted(String.join(" and ", parts), set.command(), guest.host()))
                     .map(text -> new HostLimit(List.of(guest.host()), Note.of(text, set, edit)));
         }
         Optional<String> owner = Passthrough.owner(view, guest, devices);

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.guest;
 
 import java.io.IOException;
-
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.nio.file.Files;
@@ -53,7 +52,7 @@ record LinuxMachine(Path root) {
             socket.bind(new InetSocketAddress(address, port));
             return false;
         } catch (IOException _) {
- return true;
+            return true;
         }
     }
 

@@ -50,7 +50,8 @@ final class VirtualHardware {
                 .filter(child -> !TEXTS.contains(child.tag()))
                 .flatMap(child -> (known != null && !known.contains(child.tag()))
                                 || child.values().anyMatch(it -> it.startsWith("/"))
-                        ? Stream.of(child.describe() + (parent.tag().equals("domain") ? "" : " in <%s>".formatted(parent.tag())))
+                        ? Stream.of(child.describe()
+                                + (parent.tag().equals("domain") ? "" : " in <%s>".formatted(parent.tag())))
                         : otherChildren(child, parent.tag().equals("devices")));
     }
 }

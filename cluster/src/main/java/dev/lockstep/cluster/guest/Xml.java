@@ -1,13 +1,12 @@
 package dev.lockstep.cluster.guest;
 
-import org.w3c.dom.NamedNodeMap;
-import java.util.stream.Stream;
 import java.io.IOException;
 import java.io.StringReader;
 import java.io.StringWriter;
 import java.util.List;
 import java.util.Optional;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import javax.xml.parsers.DocumentBuilder;
 import javax.xml.parsers.DocumentBuilderFactory;
 import javax.xml.parsers.ParserConfigurationException;
@@ -18,6 +17,7 @@ import javax.xml.transform.TransformerFactory;
 import javax.xml.transform.dom.DOMSource;
 import javax.xml.transform.stream.StreamResult;
 import org.w3c.dom.Element;
+import org.w3c.dom.NamedNodeMap;
 import org.w3c.dom.NodeList;
 import org.xml.sax.InputSource;
 import org.xml.sax.SAXException;
@@ -45,7 +45,10 @@ record Xml(Element element) {
     List<Xml> all(String path) {
         List<Xml> found = List.of(this);
         for (String tag : path.split("/", -1)) {
-            found = found.stream().flatMap(it -> it.children().stream()).filter(it -> it.tag().equals(tag)).toList();
+            found = found.stream()
+                    .flatMap(it -> it.children().stream())
+                    .filter(it -> it.tag().equals(tag))
+                    .toList();
         }
         return found;
     }
@@ -54,7 +57,7 @@ record Xml(Element element) {
         NodeList nodes = element.getChildNodes();
         return IntStream.range(0, nodes.getLength())
                 .mapToObj(nodes::item)
-                .filter(node -> node instanceof Element )
+                .filter(node -> node instanceof Element)
                 .map(node -> new Xml((Element) node))
                 .toList();
     }
@@ -72,7 +75,8 @@ record Xml(Element element) {
     Stream<String> values() {
         NamedNodeMap attributes = element.getAttributes();
         return Stream.concat(
-                IntStream.range(0, attributes.getLength()).mapToObj(it -> attributes.item(it).getNodeValue()),
+                IntStream.range(0, attributes.getLength())
+                        .mapToObj(it -> attributes.item(it).getNodeValue()),
                 children().isEmpty() ? Stream.of(content().strip()) : Stream.empty());
     }
 

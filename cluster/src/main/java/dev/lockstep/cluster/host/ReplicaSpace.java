@@ -33,7 +33,6 @@ import org.slf4j.LoggerFactory;
 public final class ReplicaSpace {
     private static final String REMEDY =
             "add space, delete snapshots, move volumes, or delete files that no snapshot contains and run sync and fstrim";
-    private static final String IF_STUCK = ". If that hangs or a guest is paused, stop the writing program, and run `lockstep volume use-reserve %s`";
 
     /// The arguments of `x-host-usage`.
     ///
@@ -150,7 +149,7 @@ public final class ReplicaSpace {
                                         ? "the pool is full, apart from a reserve of at most %d MiB"
                                                 .formatted(Math.ceilDiv(space.reserveBytes(), 1 << 20))
                                         : "the pool is nearly full",
- REMEDY + (space.isFull() ? IF_STUCK.formatted("VOLUME") : ""))));
+                                REMEDY)));
     }
 
     /// Describes a volume of which fewer than the minimum number of replicas have space.
@@ -159,12 +158,17 @@ public final class ReplicaSpace {
                 .filter(host -> Stream.ofNullable(reports.get(host))
                         .anyMatch(report -> space(report).isFull()))
                 .toList();
-        return Optional.of("writes that need space fail, because the pool is full on %s; %s"
-                        .formatted(String.join(" and ", full), REMEDY + IF_STUCK.formatted(volume.name())))
+        Advice reserve = Advice.to(Action.USE_RESERVE).onVolume(volume.name());
+        return Optional.of(
+                        "writes that need space fail, because the pool is full on %s; %s. If that hangs or its guest is paused, stop the writing program, and run %s"
+                                .formatted(String.join(" and ", full), REMEDY, reserve.command()))
                 .filter(_ -> !full.isEmpty()
-                        && volume.hosts().size() - full.size() < VolumeRecord.minimumReplicas(volume.hosts().size()))
-                .map(text ->
-                        Note.of(text, full.stream().map(ReplicaSpace::addSpace).toList()));
+                        && volume.hosts().size() - full.size()
+                                < VolumeRecord.minimumReplicas(volume.hosts().size()))
+                .map(text -> Note.of(
+                        text,
+                        Stream.concat(full.stream().map(ReplicaSpace::addSpace), Stream.of(reserve))
+                                .toList()));
     }
 
     private static Advice addSpace(String host) {

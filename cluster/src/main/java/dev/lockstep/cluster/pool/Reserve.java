@@ -1,8 +1,5 @@
 package dev.lockstep.cluster.pool;
 
-import org.jspecify.annotations.Nullable;
-import dev.lockstep.cluster.runtime.Deadline;
-import java.time.Duration;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
@@ -10,9 +7,11 @@ import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SpaceGuard;
+import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.HostRuntime;
 import dev.lockstep.cluster.runtime.Time;
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -20,6 +19,7 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 
 /// Rejects the writes of one replica that would allocate the reserve of its file system. Thread-safe.
 ///
@@ -136,7 +136,8 @@ public final class Reserve {
                 "No space left in the pool for %s; delete snapshots, or add space".formatted(what));
     }
 
-    /// Lets the replica take half of what remains of the reserve, apart from its last eighth, for an hour. A client that
+    /// Lets the replica take half of what remains of the reserve, apart from its last eighth, for an hour. A client
+    /// that
     /// keeps writing thus leaves space for another attempt. It blocks.
     ///
     /// @return how much the replica may now allocate; empty if its file system is not nearly full
@@ -175,12 +176,14 @@ public final class Reserve {
         measuredNanos = Time.nanos();
         long room = Math.max(0, left - limit);
         long bytes = neededBytes <= room ? neededBytes : exactBytes.run();
-        return bytes <= room || (current != Purpose.COPY && left - bytes >= reserve / 3 && takeAllowance(bytes, reserve));
+        return bytes <= room
+                || (current != Purpose.COPY && left - bytes >= reserve / 3 && takeAllowance(bytes, reserve));
     }
 
     private boolean takeAllowance(long bytes, long reserveBytes) {
         long allowance = Math.min(reserveBytes / 8, ALLOWANCE_BYTES_MAX) / (bytes > SMALL_WRITE_BYTES ? 2 : 1);
-        return spentBytes.getAndUpdate(spent -> spent + bytes <= allowance ? spent + bytes : spent) + bytes <= allowance;
+        return spentBytes.getAndUpdate(spent -> spent + bytes <= allowance ? spent + bytes : spent) + bytes
+                <= allowance;
     }
 
     /// Like the write that needs it, a measurement cannot be interrupted.
@@ -235,9 +238,9 @@ public final class Reserve {
         public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
             if (flags.contains(WriteFlag.MAY_UNMAP)) {
                 release(offset, length, () -> {
-child.zero(offset, length, flags);
-return true;
-});
+                    child.zero(offset, length, flags);
+                    return true;
+                });
                 return;
             }
             allocate(offset, length, () -> {
@@ -249,17 +252,17 @@ return true;
         @Override
         public void discard(long offset, long length) throws BlockException {
             release(offset, length, () -> {
-child.discard(offset, length);
-return true;
-});
-}
+                child.discard(offset, length);
+                return true;
+            });
+        }
 
-/// Returns the space that a discard frees to the allowance.
-private void release(long offset, long length, IoCall<Boolean> discard) throws BlockException {
-long bytes = spentBytes.get() == 0 ? 0 : Math.max(0, length - holeBytes(offset, length));
-boolean _ = discard.run();
-spentBytes.updateAndGet(spent -> Math.max(0, spent - bytes));
-}
+        /// Returns the space that a discard frees to the allowance.
+        private void release(long offset, long length, IoCall<Boolean> discard) throws BlockException {
+            long bytes = spentBytes.get() == 0 ? 0 : Math.max(0, length - holeBytes(offset, length));
+            boolean _ = discard.run();
+            spentBytes.updateAndGet(spent -> Math.max(0, spent - bytes));
+        }
 
         private void allocate(long offset, long length, IoCall<Boolean> write) throws BlockException {
             long bytes = blockBytes(offset, length);

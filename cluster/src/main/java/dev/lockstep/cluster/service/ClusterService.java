@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.service;
 
-import dev.lockstep.cluster.volume.ReserveCommands;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.backup.BackupService;
@@ -34,6 +33,7 @@ import dev.lockstep.cluster.volume.Planning;
 import dev.lockstep.cluster.volume.Rebalancer;
 import dev.lockstep.cluster.volume.RecoveryCommands;
 import dev.lockstep.cluster.volume.ReplicaDeletion;
+import dev.lockstep.cluster.volume.ReserveCommands;
 import dev.lockstep.cluster.volume.Scrubber;
 import dev.lockstep.cluster.volume.VerifyCommands;
 import dev.lockstep.cluster.volume.VolumeCommands;

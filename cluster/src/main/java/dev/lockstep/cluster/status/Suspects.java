@@ -22,7 +22,8 @@ record Suspects(Map<String, HostReport> reports, List<String> hosts, Reachabilit
             case UNAVAILABLE ->
                 Stream.concat(Stream.of(Cause.FAULT), ofMembers(volume).stream())
                         .toList();
-            case DEGRADED, REBUILDING, NO_HOST, SNAPSHOT_COPIES -> Stream.concat(ofMembers(volume).stream(), ofUnplaced(volume)).toList();
+            case DEGRADED, REBUILDING, NO_HOST, SNAPSHOT_COPIES ->
+                Stream.concat(ofMembers(volume).stream(), ofUnplaced(volume)).toList();
             case STRANDED -> List.of(Cause.LINKS);
             case NO_SPACE ->
                 volume.members().stream()

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.volume;
 
-import java.util.Objects;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -19,6 +18,7 @@ import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
@@ -84,7 +84,8 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
                             .toList(),
                     view.catalog().presentHosts().stream()
                             .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)),
- view.catalog().presentHosts().stream().collect(Collectors.toMap(HostRecord::name, new Placement(view)::eventualRoomBytes)));
+                    view.catalog().presentHosts().stream()
+                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::eventualRoomBytes)));
         });
     }
 

@@ -8,7 +8,6 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
@@ -62,7 +61,8 @@ public record ReserveCommands(LocalHost host, VolumeWorkers workers) {
             } catch (IOException e) {
                 boolean older = e instanceof QmpException reply && reply.errorClass() == ErrorClass.COMMAND_NOT_FOUND;
                 warnings.add("on %s: %s"
-                        .formatted(member, older ? "this needs a newer release; upgrade Lockstep there" : e.getMessage()));
+                        .formatted(
+                                member, older ? "this needs a newer release; upgrade Lockstep there" : e.getMessage()));
             }
         }
         if (rooms.isEmpty()) {

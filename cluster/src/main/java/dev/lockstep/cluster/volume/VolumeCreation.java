@@ -114,7 +114,10 @@ public final class VolumeCreation implements AutoCloseable {
         int needed = placement.canComplete(volume) ? VolumeRecord.minimumReplicas(count) : count;
         if (volume.hosts().size() < needed) {
             throw new IOException(
-                    "it needs %d %s with room for %d MiB, and %d %s available (%s); bring back or add hosts, add space, or pass a lower --replicas".formatted(needed, needed == 1 ? "host" : "hosts",
+                    "it needs %d %s with room for %d MiB, and %d %s available (%s); bring back or add hosts, add space, or pass a lower --replicas"
+                            .formatted(
+                                    needed,
+                                    needed == 1 ? "host" : "hosts",
                                     Math.ceilDiv(sizeBytes, 1 << 20),
                                     volume.hosts().size(),
                                     volume.hosts().size() == 1 ? "is" : "are",

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.block.filter.throttle.Limits;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -16,6 +15,7 @@ import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.plan.Step;
+import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.link.VolumeIdentity;

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Links;
@@ -13,6 +12,7 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.IoSampler;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.control.command.Command;

@@ -210,7 +210,7 @@ class AdviceTest {
         failReplica("b", 0, null);
         assertAdvises(ProblemKind.POOL_FULL, "add-space b", "wait", "add-space b, move-volume vm1 b");
         reports.computeIfPresent("a", (_, it) -> new HostReport(GIB, 0, null, it.volumes(), List.of()));
-        assertAdvises(ProblemKind.POOL_FULL, "add-space a", "add-space a, add-space b");
+        assertAdvises(ProblemKind.POOL_FULL, "add-space a", "add-space a, add-space b, use-reserve vm1");
     }
 
     @Test

@@ -32,7 +32,8 @@ class DegradedCreationTest {
                     VolumeSite.write(disk, 1);
                 }
             });
-            var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("image@a"), false, false, false));
+            var _ = client.call(
+                    SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("image@a"), false, false, false));
             var _ = client.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume(VOLUME, "image@a", null, null));
             try (BlockDevice disk = cluster.open("bravo")) {
                 VolumeSite.write(disk, 2);
@@ -42,7 +43,11 @@ class DegradedCreationTest {
                 assertEquals("degraded 2/3", "%s %d/%d".formatted(volume.health(), volume.inSync(), volume.replicas()));
             }
             // The offline host explains them.
-            assertEquals(List.of(), status.problems().stream().filter(it -> it.is(ProblemKind.DEGRADED)).toList());
+            assertEquals(
+                    List.of(),
+                    status.problems().stream()
+                            .filter(it -> it.is(ProblemKind.DEGRADED))
+                            .toList());
 
             cluster.start("charlie");
             var _ = VolumeSite.await(
