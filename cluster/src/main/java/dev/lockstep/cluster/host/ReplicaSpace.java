@@ -31,7 +31,7 @@ import org.slf4j.LoggerFactory;
 /// @hidden
 public final class ReplicaSpace {
     private static final String REMEDY =
-            "add space, delete snapshots, discard data (fstrim), or delete or move volumes";
+            "add space, delete snapshots, move volumes, or delete files that no snapshot contains and run sync and fstrim";
 
     /// The arguments of `x-host-usage`.
     ///
@@ -140,12 +140,17 @@ public final class ReplicaSpace {
                 .filter(host -> Stream.ofNullable(reports.get(host))
                         .anyMatch(report -> space(report).isFull()))
                 .toList();
-        return Optional.of("writes that need space fail, because the pool is full on %s; %s"
-                        .formatted(String.join(" and ", full), REMEDY))
+        Advice reserve = Advice.to(Action.USE_RESERVE).onVolume(volume.name());
+        return Optional.of(
+                        "writes that need space fail, because the pool is full on %s; %s. If that hangs or its guest is paused, stop the writing program, and run %s"
+                                .formatted(String.join(" and ", full), REMEDY, reserve.command()))
                 .filter(_ -> !full.isEmpty()
-                        && volume.hosts().size() - full.size() < (volume.hosts().size() > 2 ? 2 : 1))
-                .map(text ->
-                        Note.of(text, full.stream().map(ReplicaSpace::addSpace).toList()));
+                        && volume.hosts().size() - full.size()
+                                < VolumeRecord.minimumReplicas(volume.hosts().size()))
+                .map(text -> Note.of(
+                        text,
+                        Stream.concat(full.stream().map(ReplicaSpace::addSpace), Stream.of(reserve))
+                                .toList()));
     }
 
     private static Advice addSpace(String host) {

@@ -33,6 +33,7 @@ import dev.lockstep.cluster.volume.Planning;
 import dev.lockstep.cluster.volume.Rebalancer;
 import dev.lockstep.cluster.volume.RecoveryCommands;
 import dev.lockstep.cluster.volume.ReplicaDeletion;
+import dev.lockstep.cluster.volume.ReserveCommands;
 import dev.lockstep.cluster.volume.Scrubber;
 import dev.lockstep.cluster.volume.SpaceCommands;
 import dev.lockstep.cluster.volume.VerifyCommands;
@@ -165,6 +166,7 @@ public final class ClusterService implements AutoCloseable {
         register(new VerifyCommands(host, scrubber).commands());
         register(new CloneCommands(host, creation, clones, guests).commands());
         register(new RecoveryCommands(host, workers, guests).commands());
+        register(new ReserveCommands(host, workers).commands());
         Address socket = host.config().control();
         if (socket != null) {
             Address _ = control.listen(socket);

@@ -19,6 +19,7 @@ import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
@@ -29,8 +30,14 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @param volumes in the order of their names
 /// @param roomBytes for each host, the size of the largest replica that it could receive
+/// @param eventualRoomBytes for each host, its [Placement#eventualRoomBytes]
 /// @hidden
-public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
+public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<String, Long> eventualRoomBytes) {
+    public Inventory {
+        // Release 754cf931 omits it, and needs a host for every replica at once.
+        eventualRoomBytes = Objects.requireNonNullElse(eventualRoomBytes, roomBytes);
+    }
+
     public record Query(
             @Argument("Only volumes whose names begin with this.")
             String prefix) {}
@@ -84,7 +91,9 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes) {
                             .map(it -> describe(view, it))
                             .toList(),
                     view.catalog().presentHosts().stream()
-                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)));
+                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)),
+                    view.catalog().presentHosts().stream()
+                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::eventualRoomBytes)));
         });
     }
 

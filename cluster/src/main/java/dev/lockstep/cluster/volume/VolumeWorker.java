@@ -15,6 +15,7 @@ import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.plan.Step;
+import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.link.VolumeIdentity;
@@ -144,6 +145,11 @@ public final class VolumeWorker {
                         .flatMap(MemberNode::copyStatus)
                         .filter(it -> it.disk() == DiskState.UP_TO_DATE)
                         .isEmpty();
+    }
+
+    /// Returns the reserve of the running replica. It does not block.
+    Optional<Reserve> reserve() {
+        return replica.reserve();
     }
 
     /// Whether the last run has found nothing to serve or to delete.
