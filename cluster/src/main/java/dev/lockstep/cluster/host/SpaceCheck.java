@@ -17,7 +17,7 @@ import java.util.function.Predicate;
 /// Decides whether the pools can take an operation's bulk writes, before the first of them. It counts all volumes of
 /// the operation, and the [ExpectedWrites] of those under way. Not thread-safe.
 ///
-/// A host that does not report its space passes, and its [Reserve] stops the writes if necessary.
+/// A host that does not report its space passes, and its reserve stops the writes if necessary.
 ///
 /// @hidden
 public final class SpaceCheck {

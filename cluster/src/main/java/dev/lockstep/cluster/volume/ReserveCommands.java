@@ -19,7 +19,7 @@ import java.util.OptionalLong;
 import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
-/// The command that lets a volume write into the [Reserve] of its pools. It stores nothing, because etcd may be on a
+/// The command that lets a volume write into the reserve of its pools. It stores nothing, because etcd may be on a
 /// full file system too.
 ///
 /// @hidden
