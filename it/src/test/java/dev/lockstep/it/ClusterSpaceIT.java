@@ -153,6 +153,23 @@ class ClusterSpaceIT {
     }
 
     @Test
+    void a_volume_without_its_third_replica_needs_space_for_two_copies() throws Exception {
+        cluster.stop("c");
+        VolumeStatus _ = cluster.on("a").create("vm1", VOLUME_BYTES, 3);
+        try (RemoteDevice disk = cluster.open("a", "vm1")) {
+            Path filler = fillPool("b", 2 * MIB);
+            assertRejected("No space left", () -> fill(disk, 1, 12));
+            cluster.awaitAttention("a", "writes that need space fail");
+            Files.delete(filler);
+        }
+        var _ = cluster.start("c");
+        var _ = cluster.awaitVolume(
+                "a",
+                "vm1",
+                it -> it.settled() && node("a").membership().orElseThrow().minReplicas() == 0);
+    }
+
+    @Test
     void a_full_primary_hands_over_and_a_second_full_pool_only_fails_writes() throws Exception {
         VolumeStatus created = cluster.on("a").create("vm1", VOLUME_BYTES, 3);
         String first = Objects.requireNonNull(created.primary());

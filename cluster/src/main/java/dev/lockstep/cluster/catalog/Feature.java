@@ -33,6 +33,8 @@ public enum Feature {
     /// Names of volumes that start with a digit or have over 31 characters, and of hosts with over 63.
     LONG_NAMES("such a name", 2),
     READ_ONLY_VOLUMES("a read-only volume", 3),
+    /// Earlier releases neither set nor clear the minimum of a volume that lacks its third replica.
+    DEGRADED_CREATION("starting with only two of its replicas", 4),
     GUEST_DELETION("this command", 3),
     REBALANCING("rebalancing", 2),
     MOUNTS("mounting a volume", 3),

@@ -11,7 +11,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// @hidden
 public record HostVersion(@Nullable String release, int format) {
-    public static final HostVersion CURRENT = new HostVersion(BuildVersion.VERSION, 3);
+    public static final HostVersion CURRENT = new HostVersion(BuildVersion.VERSION, 4);
 
     /// The version of a host that publishes none.
     public static final HostVersion FIRST = new HostVersion(null, 1);

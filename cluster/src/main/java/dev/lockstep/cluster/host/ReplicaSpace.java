@@ -153,7 +153,10 @@ public final class ReplicaSpace {
     }
 
     /// Describes a volume of which fewer than the minimum number of replicas have space.
-    public static Optional<Note> volumeNote(VolumeRecord volume, Map<String, HostReport> reports) {
+    public static Optional<Note> volumeNote(ClusterView view, VolumeRecord volume, Map<String, HostReport> reports) {
+        int minimum = Math.max(
+                VolumeRecord.minimumReplicas(volume.hosts().size()),
+                view.membership(volume).map(Membership::minReplicas).orElse(0));
         List<String> full = volume.hosts().stream()
                 .filter(host -> Stream.ofNullable(reports.get(host))
                         .anyMatch(report -> space(report).isFull()))
@@ -162,9 +165,7 @@ public final class ReplicaSpace {
         return Optional.of(
                         "writes that need space fail, because the pool is full on %s; %s. If that hangs or its guest is paused, stop the writing program, and run %s"
                                 .formatted(String.join(" and ", full), REMEDY, reserve.command()))
-                .filter(_ -> !full.isEmpty()
-                        && volume.hosts().size() - full.size()
-                                < VolumeRecord.minimumReplicas(volume.hosts().size()))
+                .filter(_ -> !full.isEmpty() && volume.hosts().size() - full.size() < minimum)
                 .map(text -> Note.of(
                         text,
                         Stream.concat(full.stream().map(ReplicaSpace::addSpace), Stream.of(reserve))

@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.plan;
 
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -8,6 +9,7 @@ import dev.lockstep.cluster.plan.Reachability.Cost;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Comparator;
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.Predicate;
@@ -69,6 +71,10 @@ public final class ReplicaRules {
             NodeFacts node,
             Optional<String> writer,
             Consent consent) {
+        int minimum = explicitMinimum(view, volume, node.membership());
+        if (view.isCurrent() && node.primary() && minimum != node.membership().minReplicas()) {
+            return Optional.of(new Step.SetMinimum(minimum));
+        }
         if (!view.isCurrent() || volume.origin() != null) {
             return Optional.empty();
         }
@@ -85,10 +91,39 @@ public final class ReplicaRules {
                         .map(Step.Switchover::new));
     }
 
+    /// Returns the minimum that the membership record should have; 0 for the default.
+    ///
+    /// The default counts only the members that have been in sync, so a volume that waits for its third replica
+    /// would acknowledge writes with one copy. The minimum rises only while two replicas are in sync.
+    public static int explicitMinimum(ClusterView view, VolumeRecord volume, Membership membership) {
+        List<String> established = membership.members().stream()
+                .map(Member::name)
+                .filter(it -> !membership.newcomers().contains(it) && !view.isRemoved(it))
+                .toList();
+        boolean awaitsThird = volume.replicas() > 2
+                && established.size() == 2
+                && (volume.origin() == null || volume.hosts().size() == 2)
+                && view.catalog().presentHosts().size() > 2;
+        return switch (membership.minReplicas()) {
+            case 0 ->
+                awaitsThird
+                                && membership.inSync().containsAll(established)
+                                && Feature.DEGRADED_CREATION.obstacle(view).isEmpty()
+                        ? 2
+                        : 0;
+            case 2 -> awaitsThird ? 2 : 0;
+            default -> membership.minReplicas();
+        };
+    }
+
     /// Members elect a primary only while enough of them are running to accept writes. If too many stay lost,
     /// a survivor must take the role, because only a primary can rebuild the others.
     private static boolean isHeir(ClusterView view, Set<String> lost, String self, Membership membership) {
-        Predicate<String> gone = host -> lost.contains(host) || view.isRemoved(host);
+        // A volume without its third replica does not wait, because only a primary can add a host that returns.
+        boolean needsAll = membership.minReplicas()
+                == membership.members().size() - membership.newcomers().size();
+        Predicate<String> gone =
+                host -> lost.contains(host) || view.isRemoved(host) || (needsAll && !view.isOnline(host));
         return membership.inSync().contains(self)
                 && (gone.test(membership.primary()) || membership.primary().equals(self))
                 && membership.members().stream()

@@ -137,8 +137,7 @@ public final class Reserve {
     }
 
     /// Lets the replica take half of what remains of the reserve, apart from its last eighth, for an hour. A client
-    /// that
-    /// keeps writing thus leaves space for another attempt. It blocks.
+    /// that keeps writing thus leaves space for another attempt. It blocks.
     ///
     /// @return how much the replica may now allocate; empty if its file system is not nearly full
     public OptionalLong grant() {

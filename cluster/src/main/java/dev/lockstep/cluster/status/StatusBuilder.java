@@ -423,7 +423,7 @@ public final class StatusBuilder {
                 .forEach(reason ->
                         found.add(new Symptom(ProblemKind.REPLICA, replicaNote(volume, host, reason), host))));
         LinkWatch.note(view, links, volume).ifPresent(note -> add.accept(ProblemKind.STRANDED, note));
-        ReplicaSpace.volumeNote(volume, reports).ifPresent(note -> add.accept(ProblemKind.NO_SPACE, note));
+        ReplicaSpace.volumeNote(view, volume, reports).ifPresent(note -> add.accept(ProblemKind.NO_SPACE, note));
         snapshots.noteOnMissingCopies(volume).ifPresent(note -> add.accept(ProblemKind.SNAPSHOT_COPIES, note));
         snapshots.notes(volume).forEach(note -> add.accept(ProblemKind.SNAPSHOTS, note));
         if (view.isCurrent()

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.snapshot.Clone;
@@ -123,6 +124,9 @@ public final class VolumeCreation implements AutoCloseable {
                                     volume.hosts().size() == 1 ? "is" : "are",
                                     placement.obstacles(volume)));
         }
+        if (count > 2 && volume.hosts().size() == 2) {
+            Feature.DEGRADED_CREATION.require(view);
+        }
         VolumeRecord placed = placement.spreadPrimary(volume);
         CatalogEdit edit = new CatalogEdit().put(placed);
         return source == null ? edit : Clone.begin(view, placed, source, edit);
@@ -198,6 +202,7 @@ public final class VolumeCreation implements AutoCloseable {
                 .volume(name, id)
                 .filter(volume -> view.membership(volume)
                         .filter(it -> !awaitsAll || it.inSync().containsAll(volume.hosts()))
+                        .filter(it -> it.minReplicas() == ReplicaRules.explicitMinimum(view, volume, it))
                         .isPresent())
                 .isPresent();
         while (!(host.store().await(ready, REPORT_INTERVAL)

@@ -309,6 +309,7 @@ public final class VolumeWorker {
         Membership membership = facts.membership();
         return view.mode(host.name()) == HostRecord.Mode.ACTIVE
                 && volume.surplus().isEmpty()
+                && membership.newcomers().isEmpty()
                 && facts.sizeBytes() >= volume.sizeBytes()
                 && membership.inSync().contains(host.name())
                 && facts.primary() == membership.primary().equals(host.name())
@@ -340,6 +341,7 @@ public final class VolumeWorker {
                     throw new SizeRejectedException(bytes, e);
                 }
             }
+            case Step.SetMinimum(int count) -> node.setMinReplicas(count);
             case Step.AddMember(String other) -> {
                 node.addMember(Objects.requireNonNull(view.catalog().hosts().get(other))
                         .toMember());

@@ -52,6 +52,8 @@ public interface MemberNode {
 
     void addMember(Member member) throws IOException, InterruptedException;
 
+    void setMinReplicas(int count) throws IOException, InterruptedException;
+
     void removeMember(String name, boolean force) throws IOException, InterruptedException;
 
     void setWriters(Set<String> hosts) throws IOException, InterruptedException;

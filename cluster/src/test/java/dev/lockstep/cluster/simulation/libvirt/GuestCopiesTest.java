@@ -160,6 +160,28 @@ class GuestCopiesTest {
     }
 
     @Test
+    void a_guest_is_added_cloned_and_restored_while_a_host_is_away() throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.bravo.powerOff();
+            site.add(VM);
+            snapshotAndChange(site);
+            schedule(site, 86_400);
+            site.call(VolumeCalls.CLONE_GUEST, new VolumeCalls.CloneGuest("vm2", REVERT.name()));
+            site.start("vm2");
+            site.awaitBoot("vm2", 1).assertHas("good");
+
+            site.stop(VM);
+            site.delete(VM);
+            restore(site, false);
+            site.start(VM);
+            site.awaitBoot(VM, 2).assertHas("mistake");
+            site.bravo.start();
+            site.awaitHealthy();
+            site.ask(ClusterClient::status).volumes().forEach(it -> assertEquals(3, it.inSync(), it.name()));
+        });
+    }
+
+    @Test
     void a_clone_has_the_disks_and_the_firmware_state_of_its_snapshot() throws IOException {
         GuestSite.run(site -> {
             snapshotAndChange(site);

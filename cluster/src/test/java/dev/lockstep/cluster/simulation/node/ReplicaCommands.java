@@ -203,6 +203,11 @@ final class ReplicaCommands implements MemberNode {
     }
 
     @Override
+    public void setMinReplicas(int count) throws IOException, InterruptedException {
+        order(new Order.SetMinReplicas(count));
+    }
+
+    @Override
     public void removeMember(String name, boolean force) throws IOException, InterruptedException {
         boolean _ = force
                 || replica.await(node -> node.role() != Role.PRIMARY || node.state() != State.WAITING, PAIRING_NANOS);

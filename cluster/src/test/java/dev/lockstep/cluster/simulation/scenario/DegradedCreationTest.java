@@ -4,6 +4,7 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME_BYTES;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.Slow;
@@ -12,11 +13,20 @@ import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.ProblemKind;
 import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.HostVersion;
+import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /// Volumes that are created while a host is away.
 @Slow
@@ -59,6 +69,52 @@ class DegradedCreationTest {
             try (BlockDevice disk = cluster.open("charlie")) {
                 VolumeSite.assertWritten(disk, 1, 2);
             }
+        });
+    }
+
+    @ParameterizedTest
+    @CsvSource({"0, true, 0", "0, true, 30", "1, true, 30", "0, false, 0", "0, false, 30", "1, false, 30"})
+    void a_write_waits_for_a_second_copy_or_for_fewer_replicas(int lost, boolean thirdReturns, int awaySeconds)
+            throws IOException {
+        VolumeSite.run(3, cluster -> {
+            cluster.kill("charlie");
+            // While its lease lasts, the planner makes it a member.
+            Time.sleep(Duration.ofSeconds(awaySeconds));
+            List<String> hosts = cluster.create(3);
+            String survivor = hosts.get(1 - lost);
+            try (BlockDevice disk = cluster.open(survivor)) {
+                cluster.kill(hosts.get(lost));
+                AtomicBoolean written = new AtomicBoolean();
+                var _ = Task.start("write", () -> {
+                    VolumeSite.write(disk, 2);
+                    return written.getAndSet(true);
+                });
+                Time.sleep(Duration.ofSeconds(30));
+                assertFalse(written.get());
+                if (thirdReturns) {
+                    cluster.start("charlie");
+                } else {
+                    var _ = cluster.on(survivor)
+                            .call(VolumeCalls.SET, new VolumeCalls.Settings(VOLUME, 1L, null, null));
+                }
+                var _ = VolumeSite.await(written::get, it -> it);
+                VolumeSite.assertWritten(disk, 1, 2);
+            }
+            cluster.start(hosts.get(lost));
+            var _ = cluster.awaitVolume(survivor, VolumeStatus::settled);
+        });
+    }
+
+    @Test
+    void an_earlier_release_prevents_a_start_with_two_of_three_replicas() throws IOException {
+        VolumeSite.run(3, cluster -> {
+            cluster.site().host("charlie").stop();
+            try (CatalogStore store = new CatalogStore(cluster.site().etcd().client("alpha"), "alpha")) {
+                var _ = store.refresh();
+                var _ = store.update(_ -> new CatalogEdit().put("versions/charlie", new HostVersion("earlier", 3)));
+            }
+            assertRejected("needs a newer release on charlie", () -> cluster.create(3));
+            assertEquals(2, cluster.create(2).size());
         });
     }
 
