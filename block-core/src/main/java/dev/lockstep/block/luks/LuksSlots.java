@@ -20,7 +20,7 @@ import org.jspecify.annotations.Nullable;
 /// Edits the key slots of a volume. Each holds the volume key, encrypted with a password. A change is
 /// durable when it returns, and a crash leaves the other slots intact.
 public final class LuksSlots {
-    private static final long ROUNDS_MIN = 1000;
+    static final long ROUNDS_MIN = 1000;
 
     private static final SecureRandom RANDOM = new SecureRandom();
 

@@ -20,8 +20,10 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
     private static final int KEY_BYTES_MAX = 64;
     private static final int ALIGNMENT = 4096;
 
-    /// The volume key is random, so its digest need not be slow.
-    private static final long DIGEST_ROUNDS = 100_000;
+    /// The volume key is random, so its digest need not be slow. As in QEMU, a lower effort makes it faster.
+    private static final long DIGEST_ROUNDS_MAX = 100_000;
+
+    private static final long DIGEST_ROUNDS_PER_MS = 50;
 
     private static final long SLOT_BYTES =
             Math.ceilDiv((long) KEY_BYTES_MAX * LuksHeader.STRIPES, (long) ALIGNMENT) * ALIGNMENT;
@@ -62,14 +64,15 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
         byte[] key = new byte[kind.keyBytes()];
         new SecureRandom().nextBytes(key);
         ByteBuffer salt = LuksSlots.salt();
+        long rounds = Math.clamp(lock.effort().toMillis() * DIGEST_ROUNDS_PER_MS, LuksSlots.ROUNDS_MIN, DIGEST_ROUNDS_MAX);
         LuksHeader header = new LuksHeader(
                 kind.cipher(),
                 kind.hash(),
                 OVERHEAD_BYTES,
                 kind.keyBytes(),
-                digest(kind.hash(), key, salt, DIGEST_ROUNDS),
+                digest(kind.hash(), key, salt, rounds),
                 salt,
-                DIGEST_ROUNDS,
+                rounds,
                 UUID.randomUUID().toString(),
                 Collections.nCopies(LuksHeader.SLOTS, LuksSlots.free(0)));
         for (int number = 0; number < LuksHeader.SLOTS; number++) {
