@@ -200,8 +200,7 @@ final class DirectoryStorage implements Storage {
     }
 
     /// Writes to a new file, and leaves a hole where at least the second half of a cluster is zero. Unused table
-    /// entries
-    /// and key slots would otherwise outweigh the data of a small increment.
+    /// entries and key slots would otherwise outweigh the data of a small increment.
     private static void writeSparse(Gate file, long offset, ByteBuffer source) throws IOException {
         ByteBuffer chunk = source.slice();
         int start = 0;

@@ -110,7 +110,9 @@ final class MergePlanner {
             freed -= (long) merge.savedImages() * ImageWriter.LUKS_BYTES;
         }
         long spare = freeBytes - merge.mergedBytes();
-        return freed >= Math.min(merge.mergedBytes(), freeBytes) || (isWhole(merge) && spare >= 0 && spare < reserve);
+        // A merge that has ceased to fit never fits again, so a third of its margin is left for a large increment.
+        return freed >= Math.min(merge.mergedBytes(), freeBytes)
+                || (isWhole(merge) && spare >= 0 && spare < Math.max(reserve, freed / 2));
     }
 
     /// Returns whether a merge leaves no image of a removed backup directly below it.

@@ -111,11 +111,6 @@ public final class Pruner {
     public void prune(Policy policy) throws IOException, InterruptedException {
         repository.cleanUp();
         int before = repository.manifest().backups().size();
-        // The backups of a postponed merge stay listed, so each prune would verify their successors again.
-        if (!compacts && hasUnselected(policy) && yieldsToReader()) {
-            finish("kept %s of %s backups".formatted(before, before));
-            return;
-        }
         select(policy);
         try {
             // Whole chains go first, which frees space for the merges.
@@ -145,11 +140,6 @@ public final class Pruner {
                     .formatted(deferred));
         }
         finish("kept %s of %s backups".formatted(repository.manifest().backups().size(), before));
-    }
-
-    private boolean hasUnselected(Policy policy) {
-        Manifest manifest = repository.manifest().only(scope);
-        return !policy.select(manifest, _ -> true).containsAll(manifest.backups());
     }
 
     /// Returns whether the remaining merges are left to the next prune.
@@ -354,6 +344,10 @@ public final class Pruner {
         List<String> encrypted = repository.manifest().only(scope).encryptedImages(null);
         if (!compacts && !repository.hasKey() && !repository.storage().replacesImages() && frozen.addAll(encrypted)) {
             report.accept("only whole chains are deleted, because merging encrypted images needs --key-file");
+        }
+        if (!compacts && !repository.storage().replacesImages()) {
+            // A merge renames images, and only a pin protects a reader that may not write a lease.
+            frozen.addAll(images(Manifest.Backup::pinned));
         }
         for (Merge merge :
                 new MergePlanner(repository, keptDisks(_ -> true).toList(), frozen::contains).plan(compacts)) {

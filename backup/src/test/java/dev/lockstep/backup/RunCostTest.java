@@ -19,6 +19,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.ResizableFilter;
+import dev.lockstep.block.luks.LuksVolume;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.nio.ByteBuffer;
@@ -142,6 +143,16 @@ class RunCostTest extends RepositoryFixture {
         workload.assertReadByQemu(directory(), keyFile);
     }
 
+    @Test
+    void a_random_key_is_not_stretched_for_each_image() throws Exception {
+        key = new EncryptionKey(Files.writeString(tempDir.resolve("key"), "0123456789abcdef".repeat(4)));
+        backUp("s", contents(CLUSTER), null);
+        try (Repository repository = open(Repository.Access.READ);
+                Closer images = new Closer()) {
+            assertEquals(1000, LuksVolume.header(repository.openFile("000001-a.qcow2", images), CLUSTER).digestRounds());
+        }
+    }
+
     /// Takes a full backup of 8 MiB, and returns the disk.
     private byte[] start() throws Exception {
         byte[] disk = new byte[8 * MIB];
@@ -220,6 +231,56 @@ class RunCostTest extends RepositoryFixture {
             assertEquals(1, chain().size());
             assertClean();
             expected.clear();
+        }
+    }
+
+    @Test
+    void a_reader_postpones_only_merges_and_deletions() throws Exception {
+        byte[] disk = start();
+        backUp("s", disk, null);
+        backUp("s", disk, "s", change(disk, 0, 5 * MIB, 1));
+        try (Repository reader = open(Repository.Access.READ)) {
+            prune(1);
+            assertEquals(List.of(3), assertRestorable(location()));
+            backUp("s", disk, "s", change(disk, 0, 5 * MIB, 2));
+            prune(1);
+            assertEquals(List.of(1, 2, 3), assertRestorable(reader));
+        }
+        prune(1);
+        assertEquals(List.of("000004-a.qcow2"), chain());
+        assertClean();
+    }
+
+    @Test
+    void merged_increments_keep_their_zeroes() throws Exception {
+        byte[] disk = start();
+        backUp("s", disk, "s", change(disk, MIB, MIB, 0));
+        for (int run = 1; run <= 7; run++) {
+            backUp("s", disk, "s", change(disk, 0, CLUSTER, run));
+        }
+        prune(1);
+        assertEquals(List.of("000009-a.qcow2", "000001-a.qcow2"), chain());
+        assertEquals(List.of(9), assertRestorable(location()));
+    }
+
+    @Test
+    @NeedsRoot
+    void deferred_merges_leave_space_for_an_unusually_large_increment() throws Exception {
+        String mount = Files.createDirectory(directory()).toString();
+        Host.run("mount", "-t", "tmpfs", "-o", "size=85M", "none", mount);
+        try {
+            byte[] disk = new byte[32 * MIB];
+            random.nextBytes(disk);
+            backUp("s", disk, null);
+            for (int run = 0; run <= 16; run++) {
+                expected.clear();
+                backUp("s", disk, "s", change(disk, run * MIB, run < 16 ? MIB : 6 * MIB, 1));
+                prune(1);
+            }
+            assertTrue(chain().size() < 16, reported::toString);
+            assertEquals(List.of(18), assertRestorable(location()));
+        } finally {
+            Host.run("umount", "--lazy", mount);
         }
     }
 

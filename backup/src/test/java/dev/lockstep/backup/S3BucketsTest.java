@@ -200,6 +200,23 @@ class S3BucketsTest extends RepositoryFixture {
     }
 
     @Test
+    void a_pin_protects_a_reader_without_a_lease_from_merges() throws Exception {
+        byte[] disk = contents(CLUSTER);
+        for (int run = 1; run <= 6; run++) {
+            backUp("s", disk, "s", change(disk, 0, CLUSTER, run));
+        }
+        try (Repository repository = open(Repository.Access.WRITE)) {
+            repository.pin(3, true);
+        }
+        try (Repository reader = Repository.inspect(location())) {
+            prune(1);
+            new Verifier(reader, Verifier.Depth.CHECKSUM).require("000003-a.qcow2", "restore a");
+        }
+        assertNull(bucket.stat(prefix + "000004-a.qcow2"));
+        assertEquals(List.of(3, 6), assertRestorable(location()));
+    }
+
+    @Test
     void an_archived_image_is_not_damaged_and_starts_a_new_chain() throws Exception {
         key = new EncryptionKey(Files.writeString(tempDir.resolve("key"), "0123456789abcdef".repeat(4)));
         byte[] disk = contents(CLUSTER);

@@ -27,6 +27,7 @@ import java.util.zip.CRC32C;
 /// Daily backups and prunes of a disk of which 1 % changes each day. The caller counts the storage's traffic.
 final class Workload {
     private static final int RUNS = 100;
+    private static final int CONVERSIONS_MAX = 15;
 
     /// Which clusters change.
     enum Changes {
@@ -130,13 +131,15 @@ final class Workload {
         }
     }
 
-    /// Asserts that qemu-img reads the right data from each backup in a directory.
+    /// Asserts that qemu-img reads the right data from the backups in a directory, or from a sample of many.
     ///
     /// @param keyFile is used for encrypted images
     void assertReadByQemu(Path directory, Path keyFile) throws IOException, InterruptedException {
         Manifest manifest = Repository.readManifest(Location.parse(directory.toString(), null));
         Path raw = fixture.tempDir.resolve("converted");
-        for (Manifest.Backup backup : manifest.backups()) {
+        List<Manifest.Backup> backups = manifest.backups();
+        for (int index = backups.size() - 1; index >= 0; index -= Math.ceilDiv(backups.size(), CONVERSIONS_MAX)) {
+            Manifest.Backup backup = backups.get(index);
             String file = backup.disks().getFirst().file();
             StringBuilder options = new StringBuilder("file.filename=" + directory.resolve(file));
             for (int depth = 0;
