@@ -149,7 +149,10 @@ class RunCostTest extends RepositoryFixture {
         backUp("s", contents(CLUSTER), null);
         try (Repository repository = open(Repository.Access.READ);
                 Closer images = new Closer()) {
-            assertEquals(1000, LuksVolume.header(repository.openFile("000001-a.qcow2", images), CLUSTER).digestRounds());
+            assertEquals(
+                    1000,
+                    LuksVolume.header(repository.openFile("000001-a.qcow2", images), CLUSTER)
+                            .digestRounds());
         }
     }
 

@@ -64,7 +64,8 @@ public record LuksVolume(Gate file, long offset, LuksHeader header, ByteBuffer k
         byte[] key = new byte[kind.keyBytes()];
         new SecureRandom().nextBytes(key);
         ByteBuffer salt = LuksSlots.salt();
-        long rounds = Math.clamp(lock.effort().toMillis() * DIGEST_ROUNDS_PER_MS, LuksSlots.ROUNDS_MIN, DIGEST_ROUNDS_MAX);
+        long rounds =
+                Math.clamp(lock.effort().toMillis() * DIGEST_ROUNDS_PER_MS, LuksSlots.ROUNDS_MIN, DIGEST_ROUNDS_MAX);
         LuksHeader header = new LuksHeader(
                 kind.cipher(),
                 kind.hash(),
