@@ -65,7 +65,7 @@ public final class Repository implements AutoCloseable {
     }
 
     /// @param access null to take no lock
-    private Repository(Storage storage, @Nullable Access access, @Nullable EncryptionKey key) throws IOException {
+    Repository(Storage storage, @Nullable Access access, @Nullable EncryptionKey key) throws IOException {
         this.storage = storage;
         this.key = key;
         // Nothing is written to a location that cannot be used.

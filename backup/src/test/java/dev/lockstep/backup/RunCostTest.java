@@ -17,7 +17,6 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.filter.ResizableFilter;
 import dev.lockstep.block.luks.LuksVolume;
 import java.io.IOException;
@@ -98,20 +97,7 @@ class RunCostTest extends RepositoryFixture {
 
     @Override
     Repository open(Repository.Access access) throws IOException {
-        Repository repository = new Repository(directory(), access, new CountingFiles(), key);
-        repository.filterReads(image -> new FilterDevice(image) {
-            @Override
-            public void read(long offset, ByteBuffer target) throws BlockException {
-                workload.readBytes.addAndGet(target.remaining());
-                super.read(offset, target);
-            }
-
-            @Override
-            public boolean readNow(long offset, ByteBuffer target) {
-                return false;
-            }
-        });
-        return repository;
+        return workload.countReads(new Repository(directory(), access, new CountingFiles(), key));
     }
 
     @Test

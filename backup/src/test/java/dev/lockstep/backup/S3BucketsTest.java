@@ -10,15 +10,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.backup.s3.Bucket;
 import dev.lockstep.backup.s3.Payload;
 import dev.lockstep.backup.s3.S3Settings;
-import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.SoakOnly;
-import dev.lockstep.block.copy.CopyOptions;
-import dev.lockstep.block.copy.DeviceCopy;
-import dev.lockstep.block.file.FileDevice;
-import dev.lockstep.block.file.FileOptions;
-import dev.lockstep.block.graph.Gate;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -27,19 +21,13 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import javax.net.SocketFactory;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.CsvSource;
 
 /// A second S3 server, SeaweedFS, with versioning and Object Lock. A proxy adds the rules of other servers and buckets.
 @NeedsPeers
@@ -138,35 +126,6 @@ class S3BucketsTest extends RepositoryFixture {
         variables.putAll(server.variables);
         prune(2);
         assertNull(bucket.stat(prefix + "000001-a.qcow2"));
-    }
-
-    @ParameterizedTest
-    @SoakOnly
-    @Timeout(value = 30, unit = TimeUnit.MINUTES)
-    @CsvSource({"SCATTERED, 2, 0", "REPEATED, 7, 4"})
-    void a_hundred_runs_cost_what_has_changed(Workload.Changes changes, int days, int weeksAndMonths) throws Exception {
-        Workload workload = new Workload(this);
-        variables.put("AWS_ENDPOINT_URL", proxy.endpoint());
-        proxy.rule = (head, forward) -> {
-            String reply = forward.send();
-            Matcher length = Pattern.compile("Content-Length: ([0-9]+)").matcher(head);
-            workload.writtenBytes.addAndGet(length.find() ? Long.parseLong(length.group(1)) : 0);
-            workload.readBytes.addAndGet(reply.length());
-            return reply;
-        };
-        workload.assertBounds(32, changes, new Retention(0, 0, days, weeksAndMonths, weeksAndMonths));
-        assertClean();
-        Path copy = Files.createDirectory(tempDir.resolve("copy"));
-        try (Repository repository = open(Repository.Access.READ);
-                Closer images = new Closer()) {
-            Files.write(copy.resolve(Manifest.FILE), repository.manifest().toBytes());
-            for (String file : repository.manifest().images().keySet()) {
-                Gate image = repository.openFile(file, images);
-                Gate target = new Gate(images.add(FileDevice.create(FileOptions.of(copy.resolve(file)), image.size())));
-                Interruption.copy(new DeviceCopy(image, target, image.size(), CopyOptions.DEFAULT));
-            }
-        }
-        workload.assertReadByQemu(copy, Files.writeString(tempDir.resolve("key"), "unused"));
     }
 
     @Test

@@ -4,9 +4,11 @@ import static dev.lockstep.backup.RepositoryFixture.CLUSTER;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
 import java.io.InputStream;
@@ -48,6 +50,23 @@ final class Workload {
     Workload(RepositoryFixture fixture) {
         this.fixture = fixture;
         random = new SplittableRandom(fixture.random.nextLong());
+    }
+
+    /// Returns the repository, whose reads of images are counted from now on.
+    Repository countReads(Repository repository) {
+        repository.filterReads(image -> new FilterDevice(image) {
+            @Override
+            public void read(long offset, ByteBuffer target) throws BlockException {
+                readBytes.addAndGet(target.remaining());
+                super.read(offset, target);
+            }
+
+            @Override
+            public boolean readNow(long offset, ByteBuffer target) {
+                return false;
+            }
+        });
+        return repository;
     }
 
     /// Takes a full backup and the increments, and asserts the bounds of traffic and size.
