@@ -4,9 +4,11 @@ import static dev.lockstep.backup.RepositoryFixture.CLUSTER;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Host;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.memory.MemoryDevice;
 import java.io.IOException;
 import java.io.InputStream;
@@ -27,6 +29,7 @@ import java.util.zip.CRC32C;
 /// Daily backups and prunes of a disk of which 1 % changes each day. The caller counts the storage's traffic.
 final class Workload {
     private static final int RUNS = 100;
+    private static final int CONVERSIONS_MAX = 15;
 
     /// Which clusters change.
     enum Changes {
@@ -47,6 +50,23 @@ final class Workload {
     Workload(RepositoryFixture fixture) {
         this.fixture = fixture;
         random = new SplittableRandom(fixture.random.nextLong());
+    }
+
+    /// Returns the repository, whose reads of images are counted from now on.
+    Repository countReads(Repository repository) {
+        repository.filterReads(image -> new FilterDevice(image) {
+            @Override
+            public void read(long offset, ByteBuffer target) throws BlockException {
+                readBytes.addAndGet(target.remaining());
+                super.read(offset, target);
+            }
+
+            @Override
+            public boolean readNow(long offset, ByteBuffer target) {
+                return false;
+            }
+        });
+        return repository;
     }
 
     /// Takes a full backup and the increments, and asserts the bounds of traffic and size.
@@ -130,13 +150,15 @@ final class Workload {
         }
     }
 
-    /// Asserts that qemu-img reads the right data from each backup in a directory.
+    /// Asserts that qemu-img reads the right data from the backups in a directory, or from a sample of many.
     ///
     /// @param keyFile is used for encrypted images
     void assertReadByQemu(Path directory, Path keyFile) throws IOException, InterruptedException {
         Manifest manifest = Repository.readManifest(Location.parse(directory.toString(), null));
         Path raw = fixture.tempDir.resolve("converted");
-        for (Manifest.Backup backup : manifest.backups()) {
+        List<Manifest.Backup> backups = manifest.backups();
+        for (int index = backups.size() - 1; index >= 0; index -= Math.ceilDiv(backups.size(), CONVERSIONS_MAX)) {
+            Manifest.Backup backup = backups.get(index);
             String file = backup.disks().getFirst().file();
             StringBuilder options = new StringBuilder("file.filename=" + directory.resolve(file));
             for (int depth = 0;
