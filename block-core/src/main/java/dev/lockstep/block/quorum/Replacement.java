@@ -1,10 +1,10 @@
 package dev.lockstep.block.quorum;
 
-import java.util.concurrent.locks.LockSupport;
-import java.time.Duration;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.checksum.RangeSet;
+import java.time.Duration;
+import java.util.concurrent.locks.LockSupport;
 
 /// Replaces one child of a quorum that may be in use.
 record Replacement(ChildIo io, Membership membership, QuorumReader reader, Progress progress) {

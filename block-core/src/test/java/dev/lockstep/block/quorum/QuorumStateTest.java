@@ -1,9 +1,5 @@
 package dev.lockstep.block.quorum;
 
-import java.util.concurrent.Future;
-import java.util.concurrent.Executors;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.atomic.AtomicBoolean;
 import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -43,7 +39,11 @@ import java.util.List;
 import java.util.Random;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -342,14 +342,21 @@ class QuorumStateTest {
         AtomicBoolean isDone = new AtomicBoolean();
         try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
             Future<?> client = threads.submit(() -> {
-                do { write(quorum, 0, 1); } while (!isDone.get());
+                do {
+                    write(quorum, 0, 1);
+                } while (!isDone.get());
                 return true;
             });
             try {
                 for (int round = 0; round < 10; round++) {
-                    quorum.replace(image("a").toString(), QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("a")), (_, _) -> {});
+                    quorum.replace(
+                            image("a").toString(),
+                            QuorumEdge.beside(graph, opened.root(), Registry.ofCore(), file("a")),
+                            (_, _) -> {});
                 }
-            } finally { isDone.set(true); }
+            } finally {
+                isDone.set(true);
+            }
             client.get();
         }
         assertInSync(quorum, 1);

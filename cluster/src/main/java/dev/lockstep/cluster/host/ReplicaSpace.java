@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.host;
 
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;

@@ -121,7 +121,9 @@ public final class Placement {
     /// Whether the cluster has hosts for all replicas of a volume, if those that are away or drained return.
     public boolean canComplete(VolumeRecord volume) {
         return view.catalog().presentHosts().stream()
-                        .filter(it -> volume.hosts().contains(it.name()) || (eventualRoomBytes(it) >= volume.sizeBytes() && lackOfRoom.apply(it.name(), volume).isEmpty()))
+                        .filter(it -> volume.hosts().contains(it.name())
+                                || (eventualRoomBytes(it) >= volume.sizeBytes()
+                                        && lackOfRoom.apply(it.name(), volume).isEmpty()))
                         .count()
                 >= volume.replicas();
     }
