@@ -32,6 +32,12 @@ public final class Restorer {
         QCOW2
     }
 
+    /// The header and the first tables of a qcow2 image.
+    private static final long QCOW2_FIXED_BYTES = 512 << 10;
+
+    /// A qcow2 image's further L2 tables and refcount blocks take less than this fraction of the disk's size.
+    private static final int QCOW2_TABLE_FRACTION = 4096;
+
     private Restorer() {}
 
     /// Restores a disk, and compares the backup's checksums.
@@ -49,7 +55,7 @@ public final class Restorer {
                 read(repository, disk, true, source -> {
                     boolean regular = Files.isRegularFile(target);
                     if (regular) {
-                        requireSpace(source, target, file.allocatedBytes());
+                        requireSpace(source, target, format, file.allocatedBytes());
                     }
                     copy(source, disk, file, regular, format);
                 });
@@ -101,16 +107,21 @@ public final class Restorer {
     }
 
     /// Rejects a disk that would not fit in place of a file, whose data would be lost for nothing.
-    private static void requireSpace(Gate source, Path target, long freedBytes) throws IOException {
+    private static void requireSpace(Gate source, Path target, Format format, long freedBytes) throws IOException {
         FileStore store = Files.getFileStore(target);
-        long room = store.getUnallocatedSpace() + freedBytes;
-        if (store.getTotalSpace() > 0 && Delta.allocatedBytes(source, 0) > room) {
-            long needed = Delta.nonZeroBytes(source);
-            if (needed > room) {
-                throw new IOException(
-                        "cannot overwrite %s: the disk needs %s, and the file system has room for %s. Add space, or choose another target"
-                                .formatted(target, Sizes.human(needed), Sizes.human(room)));
-            }
+        long room = store.getUsableSpace() + freedBytes;
+        long allocated = Delta.allocatedBytes(source, 0);
+        // Each cluster of a sparse disk may need an L2 table of its own.
+        long tables = Math.min(2 * allocated, source.size() / QCOW2_TABLE_FRACTION);
+        long metadata = format == Format.QCOW2 ? QCOW2_FIXED_BYTES + tables : 0;
+        if (store.getTotalSpace() == 0 || allocated + metadata <= room) {
+            return;
+        }
+        long needed = Delta.nonZeroBytes(source) + metadata;
+        if (needed > room) {
+            throw new IOException(
+                    "cannot overwrite %s: the disk needs %s, and the file system has room for %s. Add space, or choose another target"
+                            .formatted(target, Sizes.human(needed), Sizes.human(room)));
         }
     }
 
