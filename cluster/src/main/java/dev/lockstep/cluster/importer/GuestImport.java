@@ -20,6 +20,7 @@ import dev.lockstep.cluster.procedure.SpaceEstimate;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.image.OpenImage;
+import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.nio.channels.FileChannel;
 import java.nio.file.Files;
@@ -226,7 +227,15 @@ public final class GuestImport {
                     Math.ceilDiv(source.size(), SECTOR_BYTES) * SECTOR_BYTES,
                     replicas);
         }
-        var _ = space.check(client, false, progress);
+        try {
+            var _ = space.check(client, false, progress);
+        } catch (QmpException e) {
+            if (attached.isEmpty()) {
+                throw e;
+            }
+            String remedy = "The disks of a running domain may count with their free space; shut it down to avoid that";
+            throw new IOException(e.getMessage() + ". " + remedy, e);
+        }
     }
 
     private Demand planned(String target) {
