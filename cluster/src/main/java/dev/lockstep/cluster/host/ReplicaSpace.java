@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -12,6 +11,7 @@ import dev.lockstep.cluster.plan.PoolUsage;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.colo.machine.MemberStatus;
+import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
