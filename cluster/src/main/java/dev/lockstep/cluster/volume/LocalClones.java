@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.block.BlockException;
 import dev.lockstep.backup.Delta;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.graph.Gate;
@@ -52,11 +53,12 @@ public final class LocalClones implements AutoCloseable {
         return overlay;
     }
 
-    /// Returns how much each replica of a clone copies from its snapshot.
-    long dataBytes(Snapshot source) throws IOException {
+    /// Returns how much each replica of a clone copies from its snapshot; 0 if no copy of it can be read now. The
+    /// clone then waits for one, and only the pool's reserve limits its writes.
+    long dataBytes(Snapshot source) {
         try (BlockDevice snapshot = snapshots.apply(source)) {
             return Delta.allocatedBytes(snapshot, 0);
-        }
+        } catch (BlockException _) { return 0; }
     }
 
     Optional<LocalClone> find(String volume) {
