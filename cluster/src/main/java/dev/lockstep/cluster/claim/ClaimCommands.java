@@ -93,7 +93,12 @@ public record ClaimCommands(LocalHost host, Obstacles obstacles) {
         }
         Feature.MOUNTS.require(view);
         if (last.holder() != null && !request.force()) {
-            throw new IOException(last.owner() == ClaimOwner.OPERATOR ? "it is held by %s; run `lockstep volume unmount %s` there, or pass --force if that host is lost".formatted(last.holder(), volume.name()) : last.owner().describeRelease(volume.name(), last.holder()) + ", or pass --force to take it from its workload");
+            throw new IOException(
+                    last.owner() == ClaimOwner.OPERATOR
+                            ? "it is held by %s; run `lockstep volume unmount %s` there, or pass --force if that host is lost"
+                                    .formatted(last.holder(), volume.name())
+                            : last.owner().describeRelease(volume.name(), last.holder())
+                                    + ", or pass --force to take it from its workload");
         }
         if (last.former().containsKey(to)) {
             throw stillFormer(to);

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.block.BlockException;
 import dev.lockstep.backup.Delta;
 import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
@@ -58,7 +58,9 @@ public final class LocalClones implements AutoCloseable {
     long dataBytes(Snapshot source) {
         try (BlockDevice snapshot = snapshots.apply(source)) {
             return Delta.allocatedBytes(snapshot, 0);
-        } catch (BlockException _) { return 0; }
+        } catch (BlockException _) {
+            return 0;
+        }
     }
 
     Optional<LocalClone> find(String volume) {
