@@ -9,7 +9,7 @@ public sealed interface Step {
 
     record Grow(long sizeBytes) implements Step {}
 
-    /// @param count how many replicas a write needs; 0 for the default of the members
+    /// Sets how many replicas a write needs; 0 for the default of the members.
     record SetMinimum(int count) implements Step {}
 
     record AddMember(String host) implements Step {}
