@@ -31,19 +31,16 @@ public final class BatchWorker<T> {
     /// Queues an item. It does not block.
     public void submit(T item) {
         queue.add(item);
-        if (backlog.getAndIncrement() != 0) {
-            return;
+        if (backlog.getAndIncrement() == 0) {
+            IoPool.start(PLATFORM_THREADS, this::work);
         }
-        if (PLATFORM_THREADS.tryAcquire()) {
-            IoPool.start(() -> {
-                try {
-                    DedicatedThread.run(this::drain);
-                } finally {
-                    PLATFORM_THREADS.release();
-                }
-            });
+    }
+
+    private void work() {
+        if (Thread.currentThread().isVirtual()) {
+            drain();
         } else {
-            Thread.startVirtualThread(this::drain);
+            DedicatedThread.run(this::drain);
         }
     }
 

@@ -221,7 +221,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         long end = offset + source.remaining();
         checkOpen();
-        guard.change(() -> {
+        guard.change(end, () -> {
             if (!writeInline(offset, source) && !transferWithAio(Operation.WRITE, offset, source)) {
                 blockingWithInodeLock(() -> {
                     transfers.write(end - source.remaining(), source);
@@ -251,7 +251,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         for (long at = offset; source.position() < end; ) {
             int step = Math.min(WRITE_NOW_MAX_BYTES, end - source.position());
             source.limit(source.position() + step);
-            boolean written = writeCached(at, source);
+            boolean written = writeCached(at, source) || (source.limit() == end && writeOnWorker(at, source));
             source.limit(end);
             if (!written) {
                 return false;
@@ -259,6 +259,12 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             at += step;
         }
         return true;
+    }
+
+    private boolean writeOnWorker(long offset, ByteBuffer source) {
+        return isCacheable(offset, source)
+                && !Simulation.isActive()
+                && inlineWrites.runOnWorker(() -> writeCached(offset, source));
     }
 
     /// Submits a direct request with native AIO and parks this virtual thread until it completes.
@@ -288,31 +294,36 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
     /// cause, such as a full disk.
     @Override
     public boolean writeNow(long offset, ByteBuffer source) {
-        if (closed.get() || !guard.beginWrite(offset + source.remaining())) {
+        if (closed.get() || !guard.beginChange()) {
             return false;
         }
         int position = source.position();
+        long end = offset + source.remaining();
         boolean written = writeCached(offset, source);
-        if (guard.endChange() && written) {
+        if (guard.endChange(written ? end : TruncationGuard.UNKNOWN_END) && written) {
             return true;
         }
         source.position(position);
         return false;
     }
 
-    private boolean writeCached(long offset, ByteBuffer source) {
+    /// Whether the page cache can take a write without a read.
+    private boolean isCacheable(long offset, ByteBuffer source) {
         int count = source.remaining();
-        if (!canWriteNow || count > WRITE_NOW_MAX_BYTES || !source.isDirect() || closed.get()) {
+        return canWriteNow
+                && count <= WRITE_NOW_MAX_BYTES
+                && source.isDirect()
+                && (file.inMemory() || ((offset | count) & PAGE_MASK) == 0);
+    }
+
+    private boolean writeCached(long offset, ByteBuffer source) {
+        if (!isCacheable(offset, source) || closed.get()) {
             return false;
         }
-        long done;
-        if (file.inMemory()) {
-            done = Posix.pwriteNow(file.fd(), Transfers.address(source), count, offset);
-        } else if (((offset | count) & PAGE_MASK) == 0) {
-            done = inlineWrites.write(file.fd(), null, Transfers.address(source), count, offset);
-        } else {
-            return false;
-        }
+        int count = source.remaining();
+        long done = file.inMemory()
+                ? Posix.pwriteNow(file.fd(), Transfers.address(source), count, offset)
+                : inlineWrites.write(file.fd(), null, Transfers.address(source), count, offset);
         if (done != count) {
             return false;
         }
@@ -370,7 +381,7 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
             flusher.flush();
         }
         if (!closed.get()) {
-            guard.check();
+            guard.checkFlush();
         }
     }
 

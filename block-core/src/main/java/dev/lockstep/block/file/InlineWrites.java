@@ -3,7 +3,9 @@ package dev.lockstep.block.file;
 import dev.lockstep.block.DedicatedThread;
 import dev.lockstep.block.PagePipe;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /// Runs buffered writes on threads that must not block, for as long as such writes return promptly.
@@ -41,6 +43,8 @@ final class InlineWrites {
 
     /// The number of requests in flight that may hold the inode lock while they wait for the disk.
     private final AtomicInteger slowRequests = new AtomicInteger();
+
+    private final BatchWorker<Runnable> worker = new BatchWorker<>(batch -> batch.forEach(Runnable::run));
 
     /// No inline write is tried before this time. Racing updates differ by at most the duration of
     /// a write.
@@ -90,6 +94,27 @@ final class InlineWrites {
 
     private static long store(int fd, @Nullable PagePipe pipe, long address, long length, long offset) {
         return pipe == null ? Posix.pwriteNow(fd, address, length, offset) : pipe.store(fd, offset, (int) length);
+    }
+
+    /// Runs a write that was declined on the worker's thread, where [#write] may block, and returns its result.
+    ///
+    /// With a thread for each write of a deep queue, one of them would always be in flight, and inline writes would
+    /// never resume.
+    boolean runOnWorker(BooleanSupplier write) {
+        Completion completion = new Completion();
+        AtomicBoolean written = new AtomicBoolean();
+        worker.submit(() -> {
+            slowRequestBegins();
+            try {
+                written.set(write.getAsBoolean());
+            } catch (RuntimeException | Error _) {
+                // The caller repeats the write, and reports its failure.
+            }
+            slowRequestEnds();
+            completion.complete();
+        });
+        completion.await();
+        return written.get();
     }
 
     void slowRequestBegins() {

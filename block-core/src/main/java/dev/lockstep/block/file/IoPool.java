@@ -63,6 +63,23 @@ public final class IoPool {
         THREADS.execute(task);
     }
 
+    /// Starts a task on a platform thread if it gets a permit, and otherwise on a virtual thread.
+    ///
+    /// @hidden
+    public static void start(Semaphore platformThreads, Runnable task) {
+        if (!platformThreads.tryAcquire()) {
+            Thread.startVirtualThread(task);
+            return;
+        }
+        start(() -> {
+            try {
+                task.run();
+            } finally {
+                platformThreads.release();
+            }
+        });
+    }
+
     /// A submitted call. `completion` publishes its result.
     private static final class Task<T extends @Nullable Object> implements Runnable {
         private final IoCall<T> call;

@@ -6,22 +6,32 @@ import dev.lockstep.block.BlockException.Kind;
 import java.io.IOException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /// Keeps the part of a file that another program has truncated from becoming a hole. Thread-safe.
 ///
 /// A write or a resize would extend the file again, and the missing data would then read as zeroes. A guarded file is
-/// therefore measured before and after each change. Once it is too short, all changes, all flushes and the reads of
-/// the missing part fail with `CORRUPT`. Files are guarded only on request, because that costs up to two system
-/// calls for each write.
+/// therefore measured before each change. Once it is too short, all changes, all flushes and the reads of the missing
+/// part fail with `CORRUPT`. Files are guarded only on request, because that costs a system call for each write.
+///
+/// A truncation can fall between the measurement and the write. The file then ends where that write does, which the
+/// next request notices: a read measures the file if nothing has done so since the last write.
 ///
 /// @hidden
 public final class TruncationGuard {
+    static final long UNKNOWN_END = -1;
+
     private static final ScopedValue<Boolean> GUARDS_ON_OPEN = ScopedValue.newInstance();
     private static final long NOT_TRUNCATED = Long.MAX_VALUE;
 
-    /// How long the measurement after one write also serves as the one before the next.
-    private static final long FRESH_NANOS = 20_000;
+    /// Identifies the request within [#asOneRequest].
+    private static final ScopedValue<Object> REQUEST = ScopedValue.newInstance();
+
+    /// A completed write.
+    ///
+    /// @param request null outside [#asOneRequest]
+    private record Write(long end, @Nullable Object request) {}
 
     private final BlockDevice device;
     private final OpenFile file;
@@ -34,8 +44,8 @@ public final class TruncationGuard {
     /// The length that the file must have at least, in bytes.
     private volatile long expectedBytes;
 
-    /// When the last measurement after a change ended.
-    private volatile long measuredNanos = System.nanoTime() - FRESH_NANOS;
+    /// The write after which the file has not been measured yet.
+    private final AtomicReference<@Nullable Write> unmeasured = new AtomicReference<>();
 
     /// @param device identifies the file in errors
     TruncationGuard(BlockDevice device, OpenFile file) {
@@ -50,6 +60,12 @@ public final class TruncationGuard {
         return ScopedValue.where(GUARDS_ON_OPEN, true).call(opening);
     }
 
+    /// Runs a write and the flush that makes it durable. The measurement before the write serves both, because it finds
+    /// every truncation that has preceded the request.
+    public static void asOneRequest(IoCall<@Nullable Void> request) throws BlockException {
+        ScopedValue.where(REQUEST, new Object()).<@Nullable Void, BlockException>call(request::run);
+    }
+
     boolean isEnabled() {
         return enabled;
     }
@@ -60,58 +76,64 @@ public final class TruncationGuard {
             return true;
         }
         long expected = expectedBytes;
+        Write before = unmeasured.get();
         long length = Posix.cachedLength(file.fd());
         if (length >= 0 && length < Math.min(expected, expectedBytes)) {
-            // A change in flight may have extended the file since the truncation, so the hole may begin anywhere.
-            intactBytes.accumulateAndGet(changesInFlight.get() > 0 ? 0 : length, Math::min);
+            intactBytes.accumulateAndGet(mayHaveBeenExtendedTo(length) ? 0 : length, Math::min);
+        } else if (before != null) {
+            unmeasured.compareAndSet(before, null);
         }
         return intactBytes.get() == NOT_TRUNCATED;
     }
 
+    /// Whether a change may have extended the file since its truncation, so that a hole may begin anywhere.
+    private boolean mayHaveBeenExtendedTo(long length) {
+        return changesInFlight.get() > 0 || (unmeasured.get() instanceof Write last && last.end == length);
+    }
+
     /// Whether a read that has just ended, up to this offset, has returned none of the missing part.
     boolean wasReadable(long end) {
-        return (changesInFlight.get() > 0 && isIntact()) || end <= intactBytes.get();
+        return ((changesInFlight.get() > 0 || unmeasured.get() != null) && isIntact()) || end <= intactBytes.get();
     }
 
     /// Begins a change, unless the file is truncated. If it returns true, the caller must call [#endChange].
-    private boolean beginChange() {
-        return countIf(isIntact());
-    }
-
-    /// Begins a write that ends at an offset, as [#beginChange] does. In a burst, it reuses the measurement after the
-    /// previous write: a write that ends before the file does cannot hide a truncation from [#endChange].
-    boolean beginWrite(long end) {
-        boolean isFresh = enabled && end < expectedBytes && System.nanoTime() - measuredNanos < FRESH_NANOS;
-        return isFresh ? countIf(intactBytes.get() == NOT_TRUNCATED) : beginChange();
-    }
-
-    private boolean countIf(boolean intact) {
+    boolean beginChange() {
+        boolean intact = isIntact();
         if (enabled && intact) {
             changesInFlight.incrementAndGet();
         }
         return intact;
     }
 
-    /// Ends a change, and returns whether the file is still intact.
-    boolean endChange() {
-        boolean intact = isIntact();
-        if (enabled) {
-            changesInFlight.decrementAndGet();
-            measuredNanos = System.nanoTime();
+    /// Ends a change, and returns false if it finds the file truncated.
+    ///
+    /// @param end where a complete write has ended, or [#UNKNOWN_END]
+    boolean endChange(long end) {
+        if (!enabled) {
+            return true;
         }
+        boolean isDeferred = end != UNKNOWN_END && unmeasured.compareAndSet(null, new Write(end, request()));
+        boolean intact = isDeferred ? intactBytes.get() == NOT_TRUNCATED : isIntact();
+        changesInFlight.decrementAndGet();
         return intact;
     }
 
+    private static @Nullable Object request() {
+        return REQUEST.isBound() ? REQUEST.get() : null;
+    }
+
     /// Makes a change between [#beginChange] and [#endChange].
-    void change(IoCall<@Nullable Void> change) throws BlockException {
+    void change(long end, IoCall<@Nullable Void> change) throws BlockException {
         if (!beginChange()) {
             throw failure();
         }
+        long reached = UNKNOWN_END;
         boolean intact;
         try {
             change.run();
+            reached = end;
         } finally {
-            intact = endChange();
+            intact = endChange(reached);
         }
         if (!intact) {
             throw failure();
@@ -120,7 +142,7 @@ public final class TruncationGuard {
 
     /// Makes a change that sets the file's length.
     void resize(long bytes, IoCall<@Nullable Void> truncation) throws BlockException {
-        change(() -> {
+        change(UNKNOWN_END, () -> {
             expectedBytes = Math.min(expectedBytes, bytes);
             truncation.run();
             expectedBytes = bytes;
@@ -132,6 +154,15 @@ public final class TruncationGuard {
     void check() throws BlockException {
         if (!isIntact()) {
             throw failure();
+        }
+    }
+
+    /// Checks the file for a flush, unless a write of the same request has done so.
+    void checkFlush() throws BlockException {
+        Write last = unmeasured.get();
+        boolean isChecked = last != null && last.request != null && last.request.equals(request());
+        if (!isChecked || intactBytes.get() != NOT_TRUNCATED) {
+            check();
         }
     }
 

@@ -77,6 +77,35 @@ class TruncationGuardTest {
     }
 
     @Test
+    void a_truncation_after_a_durable_write_fails_the_next_flush_and_leaves_the_rest_readable() throws IOException {
+        try (FileDevice file = create()) {
+            TruncationGuard.asOneRequest(() -> {
+                file.write(LAST, page(), WriteFlag.NONE);
+                file.flush();
+                return null;
+            });
+            setLength(KEPT);
+            assertCorrupt(() -> TruncationGuard.asOneRequest(() -> {
+                file.flush();
+                return null;
+            }));
+            file.read(0, page());
+        }
+    }
+
+    @Test
+    void the_hole_that_a_write_leaves_directly_after_a_truncation_is_never_read() throws IOException {
+        try (FileDevice file = create()) {
+            file.write(2 * KEPT, page(), WriteFlag.NONE);
+            // This is the file if the truncation falls between the measurement and the write.
+            setLength(KEPT);
+            setLength(2 * KEPT + 4096);
+            assertFalse(file.readNow(KEPT, page()));
+            assertCorrupt(() -> file.read(KEPT, page()));
+        }
+    }
+
+    @Test
     void a_resize_through_the_device_sets_the_length_that_is_guarded() throws IOException {
         try (FileDevice file = create()) {
             file.resize(KEPT);
