@@ -110,6 +110,13 @@ public interface BlockDevice extends Closeable {
         return false;
     }
 
+    /// Completes a [#flush] that has nothing to make durable, without blocking. Filters do not pass it on.
+    ///
+    /// @return false if the caller must use [#flush]
+    default boolean flushNow() {
+        return false;
+    }
+
     /// Reads without copying, by splicing the pages of the range into a pipe, if that is possible
     /// without blocking. The pipe's reader may see later writes to the device.
     ///

@@ -224,6 +224,19 @@ public final class Gate implements BlockDevice, Resizable, CompressedTarget, Pla
     }
 
     @Override
+    public boolean flushNow() {
+        Child child = tryEnter();
+        if (child == null) {
+            return false;
+        }
+        try {
+            return child.device().flushNow();
+        } finally {
+            leave();
+        }
+    }
+
+    @Override
     public boolean spliceReadNow(long offset, int length, PagePipe pipe) throws BlockException {
         Child child = tryEnter();
         if (child == null) {

@@ -74,7 +74,7 @@ final class CommitPattern {
     boolean beginFlush(long route) {
         lock.lock();
         try {
-            boolean isDurable = writes == 1 && durableOn == route && flushedOn == route;
+            boolean isDurable = isDurable(route);
             long further = furtherWrites.get();
             if (further != furtherWritesAtFlush) {
                 commits = Math.max(0, commits - PENALTY);
@@ -88,6 +88,20 @@ final class CommitPattern {
         } finally {
             lock.unlock();
         }
+    }
+
+    /// Counts a flush only if [#beginFlush] would return true, and returns whether it has.
+    boolean tryFlush(long route) {
+        lock.lock();
+        try {
+            return isDurable(route) && beginFlush(route);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    private boolean isDurable(long route) {
+        return writes == 1 && durableOn == route && flushedOn == route;
     }
 
     /// Records the success of a flush that was sent.

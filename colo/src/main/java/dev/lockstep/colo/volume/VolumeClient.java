@@ -166,7 +166,11 @@ final class VolumeClient implements BlockDevice {
     /// Returns the binding on which a request may be tried without blocking, or null. The first request blocks.
     private Volume.@Nullable Binding inlineBinding() {
         Volume.Binding local = volume.localBinding();
-        return closed || !usedDisk || unflushed.needsVerification() || hasLostWrites() ? null : local;
+        return mayRunInline() ? local : null;
+    }
+
+    private boolean mayRunInline() {
+        return !closed && usedDisk && !unflushed.needsVerification() && !hasLostWrites();
     }
 
     @Override
@@ -203,6 +207,13 @@ final class VolumeClient implements BlockDevice {
             }
             return unflushed.completeFlush(covered, route);
         });
+    }
+
+    @Override
+    public boolean flushNow() {
+        long route = volume.routeNumber();
+        // A loss empties the unflushed writes, so it is checked after them.
+        return unflushed.isEmpty() && mayRunInline() && commits.tryFlush(route);
     }
 
     @Override

@@ -160,6 +160,12 @@ class VolumeCommitsTest {
         }
     }
 
+    private void flush(VolumeClient client) throws BlockException {
+        if (random.nextBoolean() || !client.flushNow()) {
+            client.flush();
+        }
+    }
+
     /// Sends writes, discards and flushes, each given by its initial, and returns what the primary has received.
     private String send(VolumeClient client, String requests) throws BlockException {
         received.clear();
@@ -167,7 +173,7 @@ class VolumeCommitsTest {
             switch (requests.charAt(index)) {
                 case 'w' -> write(client, 1 + value % (BLOCKS - 1));
                 case 'd' -> client.discard(0, BLOCK_BYTES);
-                default -> client.flush();
+                default -> flush(client);
             }
         }
         return String.join("", received);
@@ -180,6 +186,15 @@ class VolumeCommitsTest {
         assertTrue(send(client, "wf".repeat(30)).endsWith("WW"));
         assertEquals("WwfW", send(client, "wwfwf"), "a long pattern survives one exception");
         assertEquals("f", send(client, "f"));
+    }
+
+    @Test
+    void only_the_flush_of_a_durable_write_completes_without_blocking() throws BlockException {
+        VolumeClient client = committingClient();
+        assertEquals("W", send(client, "w"));
+        assertTrue(client.flushNow());
+        assertEquals("Ww", send(client, "ww"));
+        assertFalse(client.flushNow());
     }
 
     @Test
@@ -274,7 +289,7 @@ class VolumeCommitsTest {
                     write(clients.get(index), block);
                     acknowledged[block] = value;
                 } else {
-                    clients.get(index).flush();
+                    flush(clients.get(index));
                     localFlushes += received.isEmpty() ? 1 : 0;
                     assertOnDrive(acknowledged);
                 }

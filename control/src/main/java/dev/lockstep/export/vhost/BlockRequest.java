@@ -193,7 +193,9 @@ final class BlockRequest {
                 acknowledge(current);
             } else {
                 lease = current;
-                if ((type != T_IN && type != T_OUT) || !transfer(current, busy)) {
+                if (type == T_FLUSH && context.disk.flushNow(current)) {
+                    executed = true;
+                } else if ((type != T_IN && type != T_OUT) || !transfer(current, busy)) {
                     return false;
                 }
             }

@@ -129,6 +129,20 @@ final class GuestDisk {
     void flush(Lease lease) throws BlockException {
         long covered = writes.get();
         lease.gate().flush();
+        flushed(lease, covered);
+    }
+
+    /// Completes a flush that has nothing to make durable, or returns false.
+    boolean flushNow(Lease lease) {
+        long covered = writes.get();
+        boolean isFlushed = lease.gate().flushNow();
+        if (isFlushed) {
+            flushed(lease, covered);
+        }
+        return isFlushed;
+    }
+
+    private void flushed(Lease lease, long covered) {
         lock.lock();
         try {
             if (writes.get() == covered && lease.equals(leaseNow())) {

@@ -203,6 +203,16 @@ final class InlineIo {
         return Outcome.DONE;
     }
 
+    /// Answers a flush, or returns false if the device has something to make durable.
+    boolean flush(RequestHeader header) {
+        if (!gate.flushNow()) {
+            return false;
+        }
+        outbox.tally.done(header.type, false, 0, header.beganNanos);
+        outbox.success(header.cookie, header.origin);
+        return true;
+    }
+
     /// Writes from the buffer that the socket was read into.
     ///
     /// @return how many bytes were written, or [#NEEDS_INPUT] or [#DECLINED]

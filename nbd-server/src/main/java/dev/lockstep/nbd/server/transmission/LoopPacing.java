@@ -77,6 +77,9 @@ public final class LoopPacing implements SelectStrategy {
         LoopBuffers buffers = LoopBuffers.current();
         buffers.polls = true;
         int requests = buffers.takeRequests();
+        if (requests == 0 && !hasTasks && !idle) {
+            return SelectStrategy.SELECT;
+        }
         if (requests > 0 && !hasTasks) {
             nap(nanosAfter(requests));
         }
@@ -90,7 +93,7 @@ public final class LoopPacing implements SelectStrategy {
         }
         if (!idle) {
             idle = true;
-            pollsUntilNanos = requests > 0 ? now + spinNanos : now;
+            pollsUntilNanos = now + spinNanos;
         }
         if (now - pollsUntilNanos < 0) {
             Thread.onSpinWait();

@@ -316,6 +316,10 @@ public final class TransmissionHandler extends ChannelInboundHandlerAdapter
     private boolean accept(ByteBuf bytes) {
         return switch (header.type) {
             case NbdProtocol.CMD_READ, NbdProtocol.CMD_WRITE -> transfer(bytes);
+            case NbdProtocol.CMD_FLUSH -> {
+                decoding = verdict != null || !inline.flush(header);
+                yield !decoding || dispatch(bytes);
+            }
             case NbdProtocol.CMD_DISC -> {
                 connection.disconnectRequested();
                 decoding = false;
