@@ -54,7 +54,7 @@ public final class CloneOverlay implements ImageLayer, AutoCloseable {
 
     private final Pool.Replica replica;
     private final CloneSource source;
-    private final UnaryOperator<Gate> reserve;
+    private final UnaryOperator<BlockDevice> reserve;
 
     /// Null until the node starts.
     private volatile @Nullable Gate image;
@@ -71,7 +71,7 @@ public final class CloneOverlay implements ImageLayer, AutoCloseable {
     /// Takes ownership of the snapshot. It does no I/O.
     ///
     /// @param reserve guards the overlay's writes. The node's own guard takes the snapshot's blocks for allocated
-    public CloneOverlay(Pool.Replica replica, BlockDevice snapshot, UnaryOperator<Gate> reserve) {
+    public CloneOverlay(Pool.Replica replica, BlockDevice snapshot, UnaryOperator<BlockDevice> reserve) {
         this.replica = replica;
         this.reserve = reserve;
         source = new CloneSource(snapshot);
@@ -113,7 +113,8 @@ public final class CloneOverlay implements ImageLayer, AutoCloseable {
     private void use(FileDevice map) throws BlockException {
         try {
             setWritesUnmarked(true);
-            DurableStore store = DurableStore.open(new Gate(map), reserve.apply(Objects.requireNonNull(image)));
+            DurableStore store =
+                    DurableStore.open(new Gate(map), new Gate(reserve.apply(Objects.requireNonNull(image))));
             BufferOverlay overlay = BufferOverlay.open(
                     replica.image().toString(), Gate.readOnly(source), store, ByteBudget.unlimited());
             attachment = new Attachment(map, overlay, new Gate(overlay));

@@ -1,11 +1,11 @@
 package dev.lockstep.cluster.pool;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.file.IoCall;
 import dev.lockstep.block.filter.FilterDevice;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.HostRuntime;
@@ -100,8 +100,8 @@ public final class Reserve {
     }
 
     /// Returns a disk whose writes keep the reserve.
-    public Gate guard(Gate disk) {
-        return new Gate(new Guard(disk));
+    public BlockDevice guard(BlockDevice disk) {
+        return new Guard(disk);
     }
 
     /// Returns a guard that keeps the reserve from the replica's snapshots. Their copies from other replicas leave
@@ -216,7 +216,7 @@ public final class Reserve {
     }
 
     private final class Guard extends FilterDevice {
-        Guard(Gate disk) {
+        Guard(BlockDevice disk) {
             super(disk);
         }
 

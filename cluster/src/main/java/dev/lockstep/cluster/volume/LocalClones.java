@@ -3,7 +3,6 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.backup.Delta;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.pool.CloneOverlay;
@@ -39,7 +38,7 @@ public final class LocalClones implements AutoCloseable {
     /// Returns the layer for a replica that is about to start.
     ///
     /// @param reserve see [CloneOverlay]
-    ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<Gate> reserve) throws IOException {
+    ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<BlockDevice> reserve) throws IOException {
         Optional<Clone> record = Clone.of(host.view().catalog(), volume);
         if (record.isEmpty()) {
             if (CloneOverlay.isAttached(files)) {

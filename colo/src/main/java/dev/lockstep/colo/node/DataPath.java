@@ -43,7 +43,7 @@ final class DataPath implements AutoCloseable {
     private final Optional<SnapshotDevice> snapshots;
     private final @Nullable ThrottleGroup rebuildLimit;
     private final BackfillRate backfillRate;
-    private final Gate rawDisk;
+    private final BlockDevice rawDisk;
     private final WatchedDisk.Device watched;
     private final Gate disk;
     private final Gate unreported;
@@ -81,7 +81,7 @@ final class DataPath implements AutoCloseable {
         this.checksums = checksums;
         this.watch = watch;
         snapshots = image instanceof SnapshotDevice journal ? Optional.of(journal) : Optional.empty();
-        rawDisk = options.diskDecorator.apply(image instanceof Gate gate ? gate : new Gate(image));
+        rawDisk = options.diskFilter.apply(image);
         watched = watch.watch(rawDisk);
         disk = new Gate(watched);
         unreported = new Gate(watched.unreported());

@@ -202,7 +202,7 @@ public final class NodeHost implements Nodes {
                         .state(replica.state())
                         .imageLayer(replica.layer())
                         .snapshotSpace(replica.snapshotSpace())
-                        .diskDecorator(replica.decorator())
+                        .diskFilter(replica.decorator())
                         .heartbeatTimeout(replica.heartbeatTimeout())
                         .build());
     }

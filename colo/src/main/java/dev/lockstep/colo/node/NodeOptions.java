@@ -2,6 +2,7 @@ package dev.lockstep.colo.node;
 
 import static dev.lockstep.colo.node.NodeOptionRules.required;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.block.overlay.BufferStore;
@@ -80,7 +81,7 @@ public final class NodeOptions {
     final boolean primaryFollowsWriter;
     final Map<Role, String> hooks;
     final Duration hookTimeout;
-    final UnaryOperator<Gate> diskDecorator;
+    final UnaryOperator<BlockDevice> diskFilter;
     final ImageLayer imageLayer;
     final SpaceGuard snapshotSpace;
     final Settings settings;
@@ -112,7 +113,7 @@ public final class NodeOptions {
         primaryFollowsWriter = given.primaryFollowsWriter;
         hooks = Map.copyOf(given.hooks);
         hookTimeout = given.hookTimeout;
-        diskDecorator = given.diskDecorator;
+        diskFilter = given.diskFilter;
         imageLayer = given.imageLayer;
         snapshotSpace = given.snapshotSpace;
         settings = settings(given);
@@ -222,7 +223,7 @@ public final class NodeOptions {
         private boolean insecure;
         private Consumer<String> nameCheck = OptionRules::checkName;
         private PairTls tls = PairTls.NONE;
-        private UnaryOperator<Gate> diskDecorator = UnaryOperator.identity();
+        private UnaryOperator<BlockDevice> diskFilter = UnaryOperator.identity();
         private ImageLayer imageLayer = ImageLayer.NONE;
         private SpaceGuard snapshotSpace = SpaceGuard.NONE;
         private UnaryOperator<BufferStore> bufferDecorator = UnaryOperator.identity();
@@ -404,7 +405,12 @@ public final class NodeOptions {
         /// Puts a device between the node and its disk, for example to inject faults in a test. The function is
         /// called at the start, and again after each demotion and resize.
         public Builder diskDecorator(UnaryOperator<Gate> diskDecorator) {
-            this.diskDecorator = diskDecorator;
+            return diskFilter(disk -> diskDecorator.apply(disk instanceof Gate gate ? gate : new Gate(disk)));
+        }
+
+        /// Sets a decorator that needs no gates of its own.
+        Builder diskFilter(UnaryOperator<BlockDevice> diskFilter) {
+            this.diskFilter = diskFilter;
             return this;
         }
 

@@ -1,7 +1,7 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.filter.throttle.Limits;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.colo.link.VolumeIdentity;
 import dev.lockstep.colo.machine.Member;
@@ -38,7 +38,7 @@ public interface Nodes extends AutoCloseable {
             Path state,
             ImageLayer layer,
             SpaceGuard snapshotSpace,
-            UnaryOperator<Gate> decorator,
+            UnaryOperator<BlockDevice> decorator,
             Duration heartbeatTimeout) {}
 
     /// Starts a replica, and attaches its volume if necessary.

@@ -14,8 +14,8 @@ import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.file.PageCache;
+import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.filter.FilterDevice;
-import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Startable;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.primary.IoGuard;
@@ -26,6 +26,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
@@ -149,7 +150,7 @@ final class WatchedDisk {
 
     /// Repeats the last request that failed without changing the disk's content, and flushes. No other
     /// request is in flight.
-    void test(Gate disk) throws BlockException {
+    void test(BlockDevice disk) throws BlockException {
         try {
             disk.flush();
         } catch (BlockException e) {
@@ -172,7 +173,7 @@ final class WatchedDisk {
     }
 
     /// Returns a device that passes requests to `disk` until it is abandoned.
-    Device watch(Gate disk) {
+    Device watch(BlockDevice disk) {
         return new Device(disk);
     }
 
@@ -186,9 +187,12 @@ final class WatchedDisk {
         /// Limits the flushes and durable writes that have a platform thread.
         private final Semaphore syncThreads = new Semaphore(8);
 
+        /// Runs I/O that syncs. A virtual thread would pass the sync on, which costs two more wake-ups.
+        private final Executor syncing = call -> IoPool.start(syncThreads, call);
+
         private volatile boolean abandoned;
 
-        private Device(Gate disk) {
+        private Device(BlockDevice disk) {
             super(disk);
         }
 
@@ -217,7 +221,7 @@ final class WatchedDisk {
         @Override
         public void run(String subject, Io io) throws BlockException {
             if (Thread.currentThread().isVirtual() || LoopThreads.isCurrent()) {
-                start(subject, Failure.NO_RANGE, io).join(true);
+                start(watchFile(subject), syncing, io).join(true);
                 return;
             }
             try (var _ = watchFile(subject)) {
@@ -249,13 +253,13 @@ final class WatchedDisk {
         private void readUnreported(Failure range, ByteBuffer target) throws BlockException {
             long offset = range.offset();
             if (!abandonsReads) {
-                start(name, range, PageCache.inheriting(() -> child.read(offset, target))::run)
+                start(range, PageCache.inheriting(() -> child.read(offset, target))::run)
                         .join(false);
                 return;
             }
             // An abandoned read must not fill a buffer that its caller has reused. Its own is not returned to the pool.
             ByteBuffer own = buffers.take(target.remaining());
-            start(name, range, PageCache.inheriting(() -> child.read(offset, own))::run)
+            start(range, PageCache.inheriting(() -> child.read(offset, own))::run)
                     .join(true);
             target.put(own.flip());
             buffers.release(own);
@@ -302,12 +306,12 @@ final class WatchedDisk {
         public Pending startZero(long offset, long length, Set<WriteFlag> flags) {
             Failure range = firstPart(offset, length, true);
             Io zero = () -> child.zero(offset, length, WriteFlag.without(flags, WriteFlag.FUA));
-            return flags.contains(WriteFlag.FUA) ? startSyncing(range, zero) : start(name, range, zero);
+            return flags.contains(WriteFlag.FUA) ? startSyncing(range, zero) : start(range, zero);
         }
 
         @Override
         public void discard(long offset, long length) throws BlockException {
-            start(name, firstPart(offset, length, true), () -> child.discard(offset, length))
+            start(firstPart(offset, length, true), () -> child.discard(offset, length))
                     .await();
         }
 
@@ -321,33 +325,24 @@ final class WatchedDisk {
             return startSyncing(Failure.NO_RANGE, () -> {});
         }
 
-        /// Starts I/O that a flush follows. A virtual thread would pass the sync on to a platform thread, which
-        /// costs two more wake-ups.
+        /// Starts I/O that a flush follows.
         private Call startSyncing(Failure range, Io io) {
             IoWatchdog.Operation operation = watchdog.begin(name, range);
-            Call call = new Call(operation, () -> {
-                io.run();
-                operation.beginFlush();
-                child.flush();
-            });
-            if (DedicatedThread.isCurrent() && !hasSuccessor) {
-                // A secondary's request is never abandoned.
-                call.run();
-            } else if (syncThreads.tryAcquire()) {
-                IoPool.start(() -> {
-                    call.run();
-                    syncThreads.release();
-                });
-            } else {
-                Thread.startVirtualThread(call);
-            }
-            return call;
+            return start(
+                    operation,
+                    syncing,
+                    () -> TruncationGuard.asOneRequest(() -> {
+                        io.run();
+                        operation.beginFlush();
+                        child.flush();
+                        return null;
+                    }));
         }
 
         @Override
         public List<Extent> extents(long offset, long length) throws BlockException {
             AtomicReference<List<Extent>> extents = new AtomicReference<>(List.of());
-            start(name, firstPart(offset, length, false), () -> extents.set(child.extents(offset, length)))
+            start(firstPart(offset, length, false), () -> extents.set(child.extents(offset, length)))
                     .await();
             return Objects.requireNonNull(extents.get());
         }
@@ -386,9 +381,18 @@ final class WatchedDisk {
             }
         }
 
-        private Call start(String subject, Failure range, Io io) {
-            Call call = new Call(watchdog.begin(subject, range), io);
-            Thread.startVirtualThread(call);
+        private Call start(Failure range, Io io) {
+            return start(watchdog.begin(name, range), Thread::startVirtualThread, io);
+        }
+
+        /// Starts I/O on another thread, unless the caller is a secondary's, whose requests are never abandoned.
+        private Call start(IoWatchdog.Operation operation, Executor other, Io io) {
+            Call call = new Call(operation, io);
+            if (DedicatedThread.isCurrent() && !hasSuccessor) {
+                call.run();
+            } else {
+                other.execute(call);
+            }
             return call;
         }
 

@@ -206,9 +206,11 @@ final class ReplicatedRequest {
         }
     }
 
-    /// Returns when each peer has done the request or failed.
+    /// Returns when each peer has done the request or failed. The last one usually replies last, so the others
+    /// cost no further wake-up.
     private void awaitPeers() {
-        for (Part part : parts) {
+        for (int index = parts.size() - 1; index >= 0; index--) {
+            Part part = parts.get(index);
             Pending pending = part.pending;
             part.pending = null;
             try {

@@ -36,7 +36,7 @@ final class ReplicaDisk {
 
     /// The image with its size.
     private final class Window extends FilterDevice implements Resizable {
-        Window(Gate child) {
+        Window(BlockDevice child) {
             super(child);
         }
 
