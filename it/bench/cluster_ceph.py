@@ -3,15 +3,12 @@
 Each client runs on its primary's host. The load on eight volumes uses volumes of 64 MiB, whose primaries are spread over the hosts.
 The CPU time is that of the whole machine, so it includes the client, etcd and the kernel's threads, and the idle contender.
 The drive's limit for a durable write is a third of fio's rate on three files for each volume, with a sync after each write.
-A second table has the durable writes of commit-limit.c, which shows what the processor allows three hosts in either of two designs.
 """
 
 import functools
 import os
 import pathlib
 import statistics
-import subprocess
-import sys
 
 import pairs
 from ceph import Ceph
@@ -21,7 +18,6 @@ from pairs import ratio
 SMALL_BYTES = 64 << 20
 SMALL = [f"small{number}" for number in range(8)]
 REPLICAS = 3
-DESIGNS = ["separate", "shared"]
 
 RANDOM = ["--rw=randwrite", "--bs=4k", "--norandommap", "--randrepeat=0", "--time_based"]
 COMMITS = [*RANDOM, "--fsync=1"]
@@ -65,18 +61,11 @@ def sample(command, targets, load, size, seconds):
     return result["iops"], 1e6 * (busy_seconds() - before) / result["total_ios"]
 
 
-def start_limits(cluster):
-    """Starts commit-limit.c in each design, on the plain files in the cluster's directory."""
-    program = cluster.run / "commit-limit"
-    subprocess.run(["gcc", "-O2", "-pthread", "-o", program, pathlib.Path(__file__).with_name("commit-limit.c")], check=True)
-    for design in DESIGNS:
-        if cluster.spawn(program, design, cluster.run).stdout.readline() != "ready\n":
-            sys.exit("commit-limit did not start")
-
-
-def limit_row(title, design, samples, ours, drive):
-    rates, cpu = zip(*samples)
-    return f"| {title} | {design} | {statistics.median(rates):,.0f} | {statistics.median(cpu):,.0f} | {ratio(rates, drive)} | {ratio(ours, rates)} |"
+def plain_files(cluster):
+    """Fills a file for each replica of the small volumes, and returns them as targets."""
+    files = [f"--filename={cluster.run}/plain{number}" for number in range(REPLICAS * len(SMALL))]
+    pairs.fio(Clients(["fio"], files, ["--rw=write", "--bs=64k", f"--size={SMALL_BYTES}", "--end_fsync=1"]))
+    return files
 
 
 def ceph(directory, options):
@@ -91,8 +80,7 @@ def ceph(directory, options):
             if name in SMALL:
                 peer.run_tool("rbd", "create", name, "--size", f"{SMALL_BYTES >> 20}M")
             fill(Clients(peer.fio_command(), [targets[peer][name]], []), sizes[name], "4m")
-        files = [f"--filename={cluster.run}/plain{number}" for number in range(REPLICAS * len(SMALL))]
-        pairs.fio(Clients(["fio"], files, ["--rw=write", "--bs=64k", f"--size={SMALL_BYTES}", "--end_fsync=1"]))
+        files = plain_files(cluster)
 
         def measure(contender, names, load, seconds=options.seconds):
             if load is READS:
@@ -104,12 +92,6 @@ def ceph(directory, options):
         def drive(names):
             return sample(["fio", "--fdatasync=1"], files[:REPLICAS * len(names)], RANDOM, SMALL_BYTES, options.seconds)[0] / REPLICAS
 
-        def in_c(names, design):
-            sockets = [f"--uri=nbd+unix:///?socket={cluster.run}/{design}.{number}" for number in range(len(names))]
-            return sample(cluster.fio_command(), sockets, COMMITS, SMALL_BYTES, options.seconds)
-
-        start_limits(cluster)
-        limits = ["| load | design in C | IOPS | CPU time per request, µs | its ratio to the drive (range) | Lockstep's ratio to it (range) |", "|---|---" + "|--:" * 4 + "|"]
         for names, load, _ in LOADS.values():
             measure(cluster, names, load, options.warm_up / len(LOADS) / 2)
         pairs.await_drive(directory, rested_seconds)
@@ -121,12 +103,10 @@ def ceph(directory, options):
         for title, (names, load, peer_load) in LOADS.items():
             runs = [functools.partial(measure, cluster, names, load), functools.partial(measure, peer, names, peer_load)]
             if load is COMMITS:
-                runs += [functools.partial(drive, names), *(functools.partial(in_c, names, design) for design in DESIGNS)]
+                runs.append(functools.partial(drive, names))
             ours, theirs, *limit = alternate(runs, options)
             (rates, cpu), (peer_rates, peer_cpu) = zip(*ours), zip(*theirs)
             beside_drive = f"{statistics.median(limit[0]):,.0f} | {ratio(rates, limit[0])}" if limit else "|"
             print(f"| {title} | {statistics.median(rates):,.0f} | {statistics.median(peer_rates):,.0f} | {ratio(rates, peer_rates)} "
                   f"| {statistics.median(cpu):,.0f} / {statistics.median(peer_cpu):,.0f} | {beside_drive} |", flush=True)
-            limits += [limit_row(title, design, samples, rates, limit[0]) for design, samples in zip(DESIGNS, limit[1:])]
-        print("", *limits, sep="\n")
         cluster.await_healthy()

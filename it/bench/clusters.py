@@ -94,11 +94,12 @@ class Client:
 class Cluster(pairs.Pair):
     """The processes of a cluster, as a context manager. Clusters that run at the same time need different numbers."""
 
-    def __init__(self, disks, number=0, java_options="", host_options=()):
+    def __init__(self, disks, number=0, java_options="", host_options=(), program=LOCKSTEP):
         super().__init__(disks)
         self.first_address = 1 + number * len(HOSTS)
         self.java_options = f"{os.environ.get('LOCKSTEP_JAVA_OPTS', '')} {java_options}"
         self.host_options = host_options
+        self.program = program
 
     def start(self):
         addresses = {host: f"127.252.{os.getpid() % 256}.{number}" for number, host in enumerate(HOSTS, self.first_address)}
@@ -120,7 +121,7 @@ class Cluster(pairs.Pair):
     def spawn_host(self, host):
         self.etcds[host] = self.spawn("sh", "-c", 'set -a; . "$0"; exec etcd', self.run / host / "cluster.etcd/etcd.env")
         self.services[host] = self.spawn("env", f"LOCKSTEP_JAVA_OPTS={self.java_options}", f"LOCKSTEP_GUEST_SOCKET={self.run}/no-libvirt",
-                                         LOCKSTEP, "cluster", "serve", "--config", self.run / host / "cluster.host")
+                                         self.program, "cluster", "serve", "--config", self.run / host / "cluster.host")
 
     def await_ready(self, host):
         if not self.services[host].stdout.readline().startswith("ready: "):
@@ -128,7 +129,7 @@ class Cluster(pairs.Pair):
 
     def command(self, host, *arguments):
         environment = {**os.environ, "LOCKSTEP_CONFIG_DIR": str(self.run / host)}
-        return subprocess.run([LOCKSTEP, *arguments], env=environment, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
+        return subprocess.run([self.program, *arguments], env=environment, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
 
     def await_healthy(self):
         def is_healthy():
