@@ -97,7 +97,7 @@ class CommandLineTest {
     void every_released_option_still_exists() throws IOException {
         List<CommandLine> commands = new ArrayList<>();
         collect(Main.commandLine(), commands);
-        // Written by the program of commit e9fe883, one command per line: NAME: OPTION...
+        // Written by release 0.1.0, one command per line: NAME: OPTION...
         try (InputStream released = Objects.requireNonNull(getClass().getResourceAsStream("released-options.txt"))) {
             for (String line :
                     new String(released.readAllBytes(), UTF_8).lines().toList()) {

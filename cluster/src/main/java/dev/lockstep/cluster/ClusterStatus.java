@@ -17,7 +17,7 @@ import org.jspecify.annotations.Nullable;
 /// @param rebuildBytesPerSecond the rate at which each host sends rebuilds; null for no limit
 /// @param attention what an operator should look at, one message each; empty in a healthy cluster
 /// @param problems the same, grouped by cause and worst first, and the notices
-/// @param etcd null from a host of an earlier release
+/// @param etcd null from a host of 0.2.0-beta3
 ///
 /// @hidden
 public record ClusterStatus(

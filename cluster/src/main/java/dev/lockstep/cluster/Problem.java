@@ -28,7 +28,7 @@ public record Problem(
     private static final int LISTED_MAX = 3;
 
     public Problem {
-        // A host of release 8b517ea5 reports none.
+        // A host of release 0.2.0-beta4 reports none.
         advice = Objects.requireNonNullElse(advice, List.of(new Choice(List.of(Advice.OTHER))));
     }
 

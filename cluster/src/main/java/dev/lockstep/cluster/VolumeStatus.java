@@ -25,10 +25,10 @@ import org.jspecify.annotations.Nullable;
 /// @param export its NBD URI on the host that reports
 /// @param settled whether it has the requested size and exactly the requested members, all in sync and equal
 /// @param notes what is wrong or in progress, one message each
-/// @param io the mean of the last 10 s, over the clients on all hosts that respond; null if one of those runs an
-///     earlier release
+/// @param io the mean of the last 10 s, over the clients on all hosts that respond; null if one of those runs
+///     0.2.0-beta3
 /// @param integrity null if the primary keeps no checksums, or there is none
-/// @param clientHosts the hosts that have its clients; null from a host of an earlier release
+/// @param clientHosts the hosts that have its clients; null from a host of 0.2.0-beta4 or earlier
 /// @param sha256 the digest of a read-only volume's content; null for a writable volume
 /// @param holder the host that has claimed it for a mount or a block device; null if there is none
 /// @param claimOwner `operator` or `orchestrator`; null without a holder

@@ -483,7 +483,7 @@ public final class LinkProtocol {
                 TimeUnit.MILLISECONDS.toNanos(integer(known, "heartbeat-timeout-ms")),
                 LinkJson.ownership(known.get("owner")),
                 bool(known, "wants-role"),
-                // Release 6276c36c reports this only as a part of wants-role.
+                // Release 0.2.0-beta2 reports this only as a part of wants-role.
                 known.path("up-to-date").asBoolean(bool(known, "wants-role")),
                 known.has("stamp") ? OptionalLong.of(integer(known, "stamp")) : OptionalLong.empty()));
     }

@@ -122,7 +122,7 @@ final class MemberProtocol {
                 .put("member", admission.member())
                 .put("sweep", admission.sweep())
                 .put("survivor", admission.survivor());
-        // Release ab7866c3 rejects the argument.
+        // Release 0.2.0-beta3 rejects the argument.
         return admission.restarted() ? json.put("restarted", true) : json;
     }
 

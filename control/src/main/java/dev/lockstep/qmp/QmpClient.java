@@ -198,7 +198,7 @@ public final class QmpClient implements AutoCloseable {
         return volumeIds;
     }
 
-    /// Whether the host accepts a [SharedConnection]. Release ab7866c3 does not.
+    /// Whether the host accepts a [SharedConnection]. Release 0.2.0-beta3 does not.
     ///
     /// @hidden
     public boolean offersStreams() {

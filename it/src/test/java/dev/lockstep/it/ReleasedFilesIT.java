@@ -22,7 +22,7 @@ import org.junit.jupiter.api.io.TempDir;
 
 /// Tests that files written by a released version still open intact, and that the monitor's replies are compatible.
 ///
-/// `released-files.zip` was written by the program of commit e9fe883: an overlay, a pair that was
+/// `released-files.zip` was written by release 0.1.0: an overlay, a pair that was
 /// stopped, and the secondary of a pair that was killed between two checkpoints.
 class ReleasedFilesIT {
     private static final long SIZE = 1 << 20;

@@ -258,7 +258,7 @@ class UpgradeIT {
         return "unix:" + directory.resolve(name);
     }
 
-    /// A node of 1e432fad closes its monitor while it changes its role.
+    /// A node of 0.2.0-beta1 closes its monitor while it changes its role.
     private void awaitNodes() {
         for (String monitor : List.of(socket("a.mon"), socket("b.mon"))) {
             await().atMost(TIMEOUT)

@@ -66,7 +66,7 @@ final class PairResizeCommand implements Callable<Integer> {
         } catch (QmpException e) {
             throw e;
         } catch (IOException _) {
-            // A node of release 1e432fad restarts its monitor during a resize.
+            // A node of release 0.2.0-beta1 restarts its monitor during a resize.
             return Json.object();
         }
     }

@@ -95,7 +95,7 @@ final class SwitchoverCommand implements Callable<Integer> {
                         .orElse(name);
     }
 
-    /// Switches over a node of release 1e432fad, whose monitor ends with its role and then returns.
+    /// Switches over a node of release 0.2.0-beta1, whose monitor ends with its role and then returns.
     private void switchOverByRestart() throws IOException, InterruptedException {
         try {
             JsonNode _ = monitor.execute("colo-switchover", Json.object());

@@ -63,7 +63,7 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
         if (parts.length != 5) {
             throw new IOException("the helper's reply is invalid");
         }
-        // The helper of release 8b517ea5 reports no revisions.
+        // The helper of release 0.2.0-beta4 reports no revisions.
         String[] revisions = (parts[4] + "..").split("\\.", -1);
         return new Inspection(
                 !parts[1].isBlank(),

@@ -24,7 +24,7 @@ import org.jspecify.annotations.Nullable;
 /// @param pauseReason `operator`, `I/O error`, `no space`, `service stopped` or `libvirt`; null unless it is
 ///     paused
 /// @param restartCause why it was last restarted, since it was last stopped; null if it was not
-/// @param policy what `guest set` has stored; null from a host of an earlier release
+/// @param policy what `guest set` has stored; null from a host of 0.2.0-beta3
 /// @param notes what needs attention, one message each
 /// @hidden
 public record GuestStatus(

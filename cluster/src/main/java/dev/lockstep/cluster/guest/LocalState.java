@@ -20,7 +20,7 @@ import java.util.Optional;
 /// @param replaced whether its volumes were filled from a snapshot or a backup, and no start has taken the
 ///     state of its TPM from there yet
 /// @param notes further messages for the status
-/// @param remedies the remedy of each of `notes`. Hosts of release 8b517ea5 store none
+/// @param remedies the remedy of each of `notes`. Hosts of release 0.2.0-beta4 store none
 record LocalState(
         String host,
         boolean applied,

@@ -109,7 +109,7 @@ public record HostReport(
             Map<String, Long> lostBytes,
             Set<String> doubted) {
         public Holdings {
-            // Release 8b517ea5 reports none.
+            // Release 0.2.0-beta4 reports none.
             incoming = Objects.requireNonNullElse(incoming, Set.of());
             lostBytes = Objects.requireNonNullElse(lostBytes, Map.of());
             doubted = Objects.requireNonNullElse(doubted, Set.of());
@@ -124,10 +124,10 @@ public record HostReport(
     /// @param obstacle why the next step keeps failing; null if it does not
     /// @param node null unless a replica is running and has a membership record
     /// @param rejectedSizeBytes the size to which the volume cannot grow, if that is the obstacle, and otherwise 0;
-    ///     null from a host of release ab7866c3
+    ///     null from a host of release 0.2.0-beta3
     /// @param integrity that of its replica, as it was last seen running; null if that is unknown
     /// @param image the path of an image with data whose replica has no usable state; null if there is none
-    /// @param writer whether its clients were the last to write; null from release 8b517ea5 and earlier ones
+    /// @param writer whether its clients were the last to write; null from release 0.2.0-beta4 and earlier ones
     /// @param starting whether its replica waits for its turn to start; null from those releases
     public record VolumeReport(
             int clients,

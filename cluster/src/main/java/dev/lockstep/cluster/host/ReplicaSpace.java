@@ -46,7 +46,7 @@ public final class ReplicaSpace {
     /// @param expectedBytes what the pool's [ExpectedWrites] have yet to allocate, by the volume's ID
     public record Usage(long usedBytes, Pool.Space room, Map<String, Long> expectedBytes) {
         public Usage {
-            // Release 754cf931 reports none.
+            // Release 0.2.0-beta5 reports none.
             expectedBytes = Map.copyOf(Objects.requireNonNullElse(expectedBytes, Map.of()));
         }
     }

@@ -6,7 +6,7 @@ import java.io.IOException;
 ///
 /// @hidden
 public final class SizeRejectedException extends IOException {
-    /// The start of the message. Hosts of release ab7866c3 identify this failure by it, so it must not change.
+    /// The start of the message. Hosts of release 0.2.0-beta3 identify this failure by it, so it must not change.
     static final String PREFIX = "the replica cannot grow: ";
 
     private static final long serialVersionUID = 1;

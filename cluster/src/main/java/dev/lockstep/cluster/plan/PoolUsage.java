@@ -23,7 +23,7 @@ public record PoolUsage(
     public PoolUsage {
         replicaBytes = Map.copyOf(replicaBytes);
         attached = Set.copyOf(attached);
-        // Release 8b517ea5 reports none.
+        // Release 0.2.0-beta4 reports none.
         otherBytes = Map.copyOf(Objects.requireNonNullElse(otherBytes, Map.of()));
     }
 

@@ -34,7 +34,7 @@ import org.jspecify.annotations.Nullable;
 /// @hidden
 public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<String, Long> eventualRoomBytes) {
     public Inventory {
-        // Release 754cf931 omits it, and needs a host for every replica at once.
+        // Release 0.2.0-beta5 omits it, and needs a host for every replica at once.
         eventualRoomBytes = Objects.requireNonNullElse(eventualRoomBytes, roomBytes);
     }
 

@@ -146,7 +146,7 @@ public final class ReplicaDeletion {
     private boolean hasDiverged(VolumeRecord volume, Optional<HostReport.NodeReport> primary)
             throws IOException, InterruptedException {
         Optional<Lineage> own = host.pool().lineage(volume).filter(it -> it.stamp() != 0);
-        // A primary of release ab7866c3 reports neither its copy nor its lineage.
+        // A primary of release 0.2.0-beta3 reports neither its copy nor its lineage.
         if (own.isEmpty() || primary.isEmpty() || primary.get().copy() == null) {
             return false;
         }

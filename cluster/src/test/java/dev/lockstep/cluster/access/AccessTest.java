@@ -110,7 +110,7 @@ class AccessTest {
                 Files.readString(directory.resolve("server-key.pem")));
     }
 
-    /// etcd's members may have certificates that release ab7866c3 has issued. The digests are those of its output.
+    /// etcd's members may have certificates that 0.2.0-beta3 has issued. The digests are those of its output.
     @Test
     void certificates_have_the_content_of_the_last_release() throws Exception {
         new KeyFiles(directory.resolve(KeyRing.FILE), directory, "10.0.0.11", null, null)

@@ -11,7 +11,7 @@ import java.util.HexFormat;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 
-/// Reads the volume of a TPM as release 8b517ea5 wrote it. The volume of UEFI variables has no format of its own.
+/// Reads the volume of a TPM as 0.2.0-beta4 wrote it. The volume of UEFI variables has no format of its own.
 class ReleasedFirmwareTest {
     @Test
     void the_newer_slot_of_a_released_volume_is_read() throws IOException {

@@ -83,7 +83,7 @@ public record Peer(NbdUri target, Address monitor, PairTls tls, String volumeId)
         }
     }
 
-    /// Checks which volume a host of release ab7866c3 runs under the name. A connection that was opened before the
+    /// Checks which volume a host of 0.2.0-beta3 runs under the name. A connection that was opened before the
     /// check is to that volume, or has ended with an earlier one.
     private void requireVolume(Duration timeout) throws IOException, InterruptedException {
         try (QmpClient host = QmpClient.connect(monitor, timeout, tls.client(monitor), new QmpClient.Listener() {})) {

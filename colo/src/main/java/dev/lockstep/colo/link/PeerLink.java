@@ -169,7 +169,7 @@ final class PeerLink implements AutoCloseable {
         }
     }
 
-    /// Grows a disk of the peer. Release 1e432fad restarts its listeners for that, so the request is repeated.
+    /// Grows a disk of the peer. Release 0.2.0-beta1 restarts its listeners for that, so the request is repeated.
     private void grow(String disk, long bytes) throws IOException, InterruptedException {
         long deadline = System.nanoTime() + ioTimeout.toNanos();
         for (boolean accepted = false; System.nanoTime() - deadline < 0; LockSupport.parkNanos(GROW_POLL_NANOS)) {

@@ -43,7 +43,7 @@ public interface ReplicaSnapshots {
 
     /// Does the slow part of a snapshot, before any client is held. The attempt expires after 30 s.
     ///
-    /// The first call raises the format of the membership record, which release ab7866c3 cannot read.
+    /// The first call raises the format of the membership record, which release 0.2.0-beta3 cannot read.
     void prepare(Nonce id) throws IOException, InterruptedException;
 
     /// Holds the requests of the clients, and returns when none is in flight. The hold ends after at most 2 s.

@@ -215,7 +215,7 @@ final class BlockRecovery {
         }
     }
 
-    /// Returns null if the peer has no such export, as release 8b517ea5 has not.
+    /// Returns null if the peer has no such export. Release 0.2.0-beta4 has none.
     private @Nullable BlockDevice open(String suffix) {
         try {
             return peer.exports.open(suffix);

@@ -49,7 +49,7 @@ record Hardware(ObjectNode description) {
 
     /// Rejects a primary whose guest cannot continue on this hardware.
     ///
-    /// @param primary the primary's description, which release 6276c36c does not send
+    /// @param primary the primary's description, which release 0.2.0-beta2 does not send
     void requireSame(JsonNode primary) throws Unsupported {
         if (primary.isMissingNode()) {
             return;

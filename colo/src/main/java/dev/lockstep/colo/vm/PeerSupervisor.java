@@ -18,7 +18,7 @@ import java.util.Optional;
 record PeerSupervisor(Peer peer, Duration timeout) {
     static final String STREAM = "vm-stream";
 
-    /// The stream of a guest with writable flash. Release 6276c36c could not relay it, and rejects this name.
+    /// The stream of a guest with writable flash. Release 0.2.0-beta2 could not relay it, and rejects this name.
     static final String FLASH_STREAM = "vm-stream-with-flash";
 
     static final String DISCARD = "vm-discard-standby";

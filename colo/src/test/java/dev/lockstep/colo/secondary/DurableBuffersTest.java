@@ -64,7 +64,7 @@ class DurableBuffersTest implements SecondaryStack.Listener {
     @Override
     public void buffersFilling(long bufferedBytes, long limitBytes) {}
 
-    /// The fixture is from a secondary of release 1e432fad that was killed. Its checkpoint was all ones.
+    /// The fixture is from a secondary of release 0.2.0-beta1 that was killed. Its checkpoint was all ones.
     /// The primary had since written twos to 128 KiB at 4 KiB, and its own guest threes at 64 and 512 KiB.
     @Test
     void released_buffers_open_and_are_replaced_at_the_next_checkpoint() throws Exception {

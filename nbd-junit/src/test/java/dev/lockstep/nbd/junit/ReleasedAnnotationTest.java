@@ -9,7 +9,7 @@ import dev.lockstep.nbd.client.RemoteOptions;
 import java.nio.ByteBuffer;
 import org.junit.jupiter.api.Test;
 
-/// The annotation as a test of commit e9fe883 uses it; never adapted either, see
+/// The annotation as a test of release 0.1.0 uses it; never adapted either, see
 /// [ReleasedProgramTest].
 class ReleasedAnnotationTest {
     @Test

@@ -35,7 +35,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.io.TempDir;
 
-/// A program as its author wrote it against commit e9fe883. It is never adapted to the library:
+/// A program as its author wrote it against release 0.1.0. It is never adapted to the library:
 /// where it no longer compiles or passes, the library has broken a promise.
 class ReleasedProgramTest {
     private static final int SIZE = 1 << 20;

@@ -58,7 +58,7 @@ final class Recency {
     }
 
     /// Whether a sweep is too far behind that of a member with this record. It is the only sign of age in release
-    /// ab7866c3.
+    /// 0.2.0-beta3.
     private static boolean hasMissedSweeps(long sweep, long otherSweep, Optional<DurableRecord> other) {
         return sweep != Sweep.NONE
                 && otherSweep > sweep + 1
