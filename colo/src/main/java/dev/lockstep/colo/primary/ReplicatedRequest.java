@@ -206,11 +206,9 @@ final class ReplicatedRequest {
         }
     }
 
-    /// Returns when each peer has done the request or failed. The last one usually replies last, so the others
-    /// cost no further wake-up.
+    /// Returns when each peer has done the request or failed.
     private void awaitPeers() {
-        for (int index = parts.size() - 1; index >= 0; index--) {
-            Part part = parts.get(index);
+        for (Part part : parts) {
             Pending pending = part.pending;
             part.pending = null;
             try {
