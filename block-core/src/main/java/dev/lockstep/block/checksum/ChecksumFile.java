@@ -6,13 +6,17 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.ExtentLimit;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.format.HostFile;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.BitSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.LongUnaryOperator;
@@ -38,6 +42,9 @@ public final class ChecksumFile {
     private static final int PAGE_BLOCKS = 1024;
     private static final int EXTENTS_MAX = 1024;
 
+    /// Limits the reads that a sync must catch up on.
+    private static final int PARTIAL_PAGES_MAX = 32;
+
     /// Handles checksums that can be neither read nor kept. If it returns, their values are undefined.
     interface LossHandler {
         void lost(long first, long end, BlockException cause) throws BlockException;
@@ -52,9 +59,13 @@ public final class ChecksumFile {
     /// The pages that differ from the file, by number. The cache has the same array or none.
     private final ConcurrentSkipListMap<Long, int[]> dirty = new ConcurrentSkipListMap<>();
 
+    /// The dirty pages that have not been read yet, each with the indexes of its valid checksums. The cache has none.
+    private final Map<Long, BitSet> partial = new ConcurrentHashMap<>();
+
     /// Serialises the loading, changing and writing of each page. Its unit is one page.
     private final RangeLock pages = new RangeLock();
 
+    private final IoPool pool = new IoPool();
     private final AtomicBoolean needsSync = new AtomicBoolean();
 
     /// Uses a file whose errors fail the requests that meet them.
@@ -156,13 +167,21 @@ public final class ChecksumFile {
 
     /// Changes the checksums of consecutive blocks.
     public void write(long first, int[] checksums) throws BlockException {
-        boolean _ = write(first, checksums, true);
+        boolean _ = write(first, checksums, true, false);
     }
 
-    /// Changes the checksums of consecutive blocks.
+    /// Changes the checksums of consecutive blocks. It usually does not wait for the drive to read their page, so an
+    /// unreadable page may be reported later.
     ///
     /// @return false if that would block and may not. Some of them may have changed
     boolean write(long first, int[] checksums, boolean mayBlock) throws BlockException {
+        if (partial.size() >= PARTIAL_PAGES_MAX) {
+            completePages(false);
+        }
+        return write(first, checksums, mayBlock, partial.size() < PARTIAL_PAGES_MAX);
+    }
+
+    private boolean write(long first, int[] checksums, boolean mayBlock, boolean mayDefer) throws BlockException {
         for (int done = 0, length; done < checksums.length; done += length) {
             long number = (first + done) / PAGE_BLOCKS;
             int index = (int) ((first + done) % PAGE_BLOCKS);
@@ -171,7 +190,13 @@ public final class ChecksumFile {
                 return false;
             }
             try (var hold = lock(number, mayBlock)) {
-                int[] page = hold == null ? null : load(number, mayBlock);
+                int[] page = hold == null ? null : load(number, mayBlock && !mayDefer);
+                if (page == null && hold != null && mayDefer) {
+                    // The attempt has made the kernel begin the read.
+                    partial.computeIfAbsent(number, _ -> new BitSet()).set(index, index + length);
+                    markDirty(number, new int[PAGE_BLOCKS]);
+                    page = dirty.get(number);
+                }
                 if (page == null) {
                     return false;
                 }
@@ -184,13 +209,28 @@ public final class ChecksumFile {
         return true;
     }
 
+    /// Reads the pages whose reading a write has deferred.
+    void completePages(boolean mayBlock) throws BlockException {
+        for (long number : List.copyOf(partial.keySet())) {
+            try (var hold = lock(number, mayBlock)) {
+                if (hold != null) {
+                    int[] _ = load(number, mayBlock);
+                }
+            }
+        }
+    }
+
     private RangeLock.@Nullable Hold lock(long number, boolean mayBlock) {
         return mayBlock ? pages.exclusive(number, 1) : pages.tryExclusive(number, 1);
     }
 
     private int @Nullable [] cached(long number) {
         int[] page = cache.get(key, number);
-        return page == null ? dirty.get(number) : page;
+        if (page != null) {
+            return page;
+        }
+        page = dirty.get(number);
+        return partial.containsKey(number) ? null : page;
     }
 
     private void markDirty(long number, int[] page) {
@@ -202,6 +242,7 @@ public final class ChecksumFile {
     private void markClean(long number) {
         if (dirty.remove(number) != null) {
             cache.countDirty(-1);
+            partial.remove(number);
         }
     }
 
@@ -226,7 +267,21 @@ public final class ChecksumFile {
         } finally {
             CopyBuffers.giveBack(buffer);
         }
+        page = complete(number, page);
         cache.put(key, number, page);
+        return page;
+    }
+
+    /// Returns a locked page, given what the file holds. A partial page is filled in place, for readers without a lock.
+    private int[] complete(long number, int[] stored) {
+        BitSet valid = partial.get(number);
+        if (valid == null) {
+            return stored;
+        }
+        int[] page = Objects.requireNonNull(dirty.get(number));
+        valid.stream().forEach(index -> stored[index] = page[index]);
+        System.arraycopy(stored, 0, page, 0, PAGE_BLOCKS);
+        partial.remove(number);
         return page;
     }
 
@@ -259,18 +314,20 @@ public final class ChecksumFile {
 
     /// Writes a page that the caller has locked, if it is dirty.
     private boolean store(long number, boolean mayBlock) throws BlockException {
-        int[] page = dirty.get(number);
-        if (page == null) {
+        if (!dirty.containsKey(number)) {
             return true;
+        }
+        int[] page = load(number, mayBlock);
+        if (page == null) {
+            return false;
         }
         ByteBuffer buffer = CopyBuffers.take().limit(PAGE_BLOCKS * Integer.BYTES);
         try {
             buffer.slice().order(ByteOrder.LITTLE_ENDIAN).asIntBuffer().put(page);
-            if (!file.writeNow(position(number * PAGE_BLOCKS), buffer)) {
-                if (!mayBlock) {
-                    return false;
-                }
+            if (mayBlock) {
                 file.write(position(number * PAGE_BLOCKS), buffer);
+            } else if (!file.writeNow(position(number * PAGE_BLOCKS), buffer)) {
+                return false;
             }
         } finally {
             CopyBuffers.giveBack(buffer);
@@ -381,11 +438,19 @@ public final class ChecksumFile {
 
     /// Writes all changes to the file, without a sync. After a failure they are still in memory.
     void writeDirtyPages() throws BlockException {
+        if (hasDirtyPages()) {
+            // Scattered writes leave a page each, and a virtual thread might switch threads for every one.
+            pool.<@Nullable Void>call(this::storeAll);
+        }
+    }
+
+    private @Nullable Void storeAll() throws BlockException {
         for (long number : List.copyOf(dirty.keySet())) {
             try (var _ = pages.exclusive(number, 1)) {
                 boolean _ = store(number, true);
             }
         }
+        return null;
     }
 
     /// Makes all changes durable.

@@ -212,6 +212,8 @@ final class ChecksumStore {
     }
 
     private void store(boolean isOpen) throws BlockException {
+        // The header must list a page that turns out to be unreadable.
+        checksums.completePages(true);
         long changes = ledger.changes();
         long urgentChanges = ledger.urgentChanges();
         ChecksumHeader header = new ChecksumHeader(
