@@ -170,7 +170,9 @@ public final class PairDevice implements BlockDevice, Abortable {
         try (var _ = unacknowledged.exclusive(offset, length)) {
             awaitingPeers(() -> localCopy.checkEdges(offset, length));
             try (var _ = inFlight.exclusive(offset, length)) {
-                outOfSync.begin(offset, length);
+                if (!outOfSync.tracking().rules().marksOnSecondary()) {
+                    outOfSync.begin(offset, length);
+                }
                 if (writesPeerFirst) {
                     request.runPeersFirst(
                             peers(),
@@ -401,6 +403,8 @@ public final class PairDevice implements BlockDevice, Abortable {
 
     /// Starts a write to the local disk, or completes it. The source's position does not move.
     private Pending startLocalWrite(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        // Each member marks its own write, so their bitmaps are synced at the same time.
+        outOfSync.begin(offset, source.remaining());
         if (flags.isEmpty() && local.writeNow(offset, source.duplicate())) {
             return Pending.DONE;
         }

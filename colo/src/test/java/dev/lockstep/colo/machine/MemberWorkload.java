@@ -129,7 +129,9 @@ final class MemberWorkload {
     }
 
     Request issueWrite(MemberHost host, int block, int value) {
-        host.mark(block);
+        if (!host.up().hasMembers()) {
+            host.mark(block);
+        }
         world.invariants.overwrites(value, host.disk[block]);
         return issue(host, new Request(block, value, world.id()));
     }
@@ -264,6 +266,7 @@ final class MemberWorkload {
         if (request.block == FLUSH && !request.local) {
             host.requests.remove(request);
         } else if (request.block != FLUSH && request.local) {
+            host.mark(request.block);
             host.write(request.block, request.value);
             request.cached = request.durable;
             request.local = !request.durable;
@@ -321,6 +324,10 @@ final class MemberWorkload {
     /// Begins a resync of the blocks that either bitmap marks, or of all if one is missing.
     void startResync(SimulatedSession session, Optional<BitSet> peerRegions) {
         BitSet blocks = session.primary.markedRegions();
+        // A real resync reads the marks when the writes in flight have ended.
+        session.primary.requests.stream()
+                .filter(it -> it.block != FLUSH && !it.local)
+                .forEach(it -> blocks.set(it.block));
         if (peerRegions.isEmpty() || session.primary.lastSynced.isEmpty()) {
             blocks.set(0, Host.BLOCKS);
         } else {

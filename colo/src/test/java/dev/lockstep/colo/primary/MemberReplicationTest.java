@@ -57,6 +57,25 @@ class MemberReplicationTest {
     }
 
     @Test
+    void a_write_does_not_wait_for_the_mark_of_another_member_and_a_resync_finds_it() throws BlockException {
+        List<AttachedPeer> peers = volume.attachAll();
+        volume.a.guard = (_, _) -> {
+            throw new BlockException(Kind.GONE, "the power has failed");
+        };
+        assertThrows(BlockException.class, () -> volume.write(REGION, BLOCK));
+        assertEquals(0, volume.a.marks.markedBytes());
+        assertArrayEquals(new byte[Members.SIZE], volume.a.bytes());
+        assertEquals(BLOCK, volume.b.received.get());
+
+        volume.a.guard = IoGuard.NONE;
+        peers.forEach(volume.device::detach);
+        ResyncTask resync = volume.resync(volume.b.attach(), volume.b);
+        resync.run();
+        assertEquals(REGION, resync.doneBytes());
+        assertArrayEquals(volume.a.bytes(), volume.b.bytes());
+    }
+
+    @Test
     void a_failed_member_holds_a_write_only_while_it_is_required() throws BlockException {
         List<AttachedPeer> peers = volume.attachAll();
         volume.c.faults.add(Fault.error(Kind.IO));

@@ -51,13 +51,17 @@ final class Members implements AutoCloseable {
         /// The bytes of checksums that the member has returned.
         final AtomicLong checksums = new AtomicLong();
 
+        /// Runs the I/O of the bitmap.
+        volatile IoGuard guard = IoGuard.NONE;
+
         private final String name;
 
         private Copy(Path directory, String name) throws IOException {
             this.name = name;
             file = FileDevice.inMemory(name, SIZE);
             faults = new FaultDevice(new Gate(file));
-            marks = new OutOfSyncTracker(SIZE, PairIntentLog.open(directory.resolve(name), IoGuard.NONE, SIZE));
+            marks = new OutOfSyncTracker(
+                    SIZE, PairIntentLog.open(directory.resolve(name), (it, io) -> guard.run(it, io), SIZE));
             marks.rebase(Optional.of(new Nonce(1, 0)));
             marks.compact(true);
             marks.useMembers();
