@@ -8,12 +8,17 @@ import java.io.Closeable;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.BitSet;
 import java.util.UUID;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.LongSupplier;
 
 /// The write-intent bitmap of a replicated disk (DRBD's activity log): a [WriteIntentFile] and the policy for
 /// using it. The pair, the agent and the quorum share it.
+///
+/// Scattered writes share their syncs through reservations ([ReservationPolicy]). No method reports those as marks.
 ///
 /// A bitmap that cannot be written does not stop the guest. It is **disabled** instead: its file is
 /// invalidated, so that the whole disk is resynchronised after a crash.
@@ -26,6 +31,9 @@ import java.util.concurrent.atomic.AtomicBoolean;
 public final class WriteIntentBitmap implements Closeable {
     /// How many regions are marked at once for a sequential writer, since each mark costs a sync.
     private static final int REGIONS_AHEAD = 16;
+
+    /// Reservations outlast their burst by at most twice this time.
+    private static final Duration REVIEW_INTERVAL = Duration.ofMillis(500);
 
     /// Receives the failures of a bitmap.
     @FunctionalInterface
@@ -44,7 +52,8 @@ public final class WriteIntentBitmap implements Closeable {
     private final WriteIntentFile log;
     private final long diskBytes;
     private final Listener listener;
-    private final MarkWidth width;
+    private final LongSupplier nanoClock;
+    private final ReservationPolicy policy;
     private final AtomicBoolean disabled = new AtomicBoolean();
     private volatile boolean closed;
 
@@ -52,11 +61,16 @@ public final class WriteIntentBitmap implements Closeable {
     ///
     /// @param file the log's file, which is deleted if it cannot be invalidated
     public WriteIntentBitmap(Path file, WriteIntentFile log, long diskBytes, Listener listener) {
+        this(file, log, diskBytes, listener, System::nanoTime);
+    }
+
+    WriteIntentBitmap(Path file, WriteIntentFile log, long diskBytes, Listener listener, LongSupplier nanoClock) {
         this.file = file;
         this.log = log;
         this.diskBytes = diskBytes;
         this.listener = listener;
-        this.width = new MarkWidth(log.regions(), System.nanoTime());
+        this.nanoClock = nanoClock;
+        this.policy = new ReservationPolicy(log, nanoClock.getAsLong());
     }
 
     /// Whether a failure has disabled the bitmap.
@@ -107,7 +121,14 @@ public final class WriteIntentBitmap implements Closeable {
 
     /// Marks a range that is about to be written, if that needs no I/O.
     public boolean markNow(long offset, long length) {
-        return isDisabled() || log.markNow(offset, length);
+        if (isDisabled() || log.markNow(offset, length)) {
+            return true;
+        }
+        boolean isMarked = log.markReserved(offset, length);
+        if (isMarked) {
+            policy.recordMark(offset / WriteIntentFile.REGION_BYTES);
+        }
+        return isMarked;
     }
 
     /// Durably marks a range that is about to be written.
@@ -118,16 +139,35 @@ public final class WriteIntentBitmap implements Closeable {
         long previous = offset / WriteIntentFile.REGION_BYTES - 1;
         boolean isSequential = previous >= 0 && log.marks().get(previous);
         long ahead = isSequential ? (long) REGIONS_AHEAD * WriteIntentFile.REGION_BYTES : 0;
-        long began = System.nanoTime();
-        long unit = width.regions(began) * WriteIntentFile.REGION_BYTES;
-        long start = offset / unit * unit;
-        long end = Math.min(diskBytes, Math.max(offset + Math.max(length, ahead), start + unit));
+        long began = nanoClock.getAsLong();
+        policy.recordMark(offset / WriteIntentFile.REGION_BYTES);
         try {
-            log.mark(start, end - start);
+            log.mark(offset, Math.min(diskBytes - offset, Math.max(length, ahead)));
         } catch (BlockException e) {
             disable(e);
         }
-        width.waited(began, System.nanoTime());
+        if (policy.recordWait(began, nanoClock.getAsLong())) {
+            Thread.ofVirtual().name("write-intent-reservations").start(this::reviewBurst);
+        }
+    }
+
+    private void reviewBurst() {
+        boolean continues;
+        do {
+            LockSupport.parkNanos(REVIEW_INTERVAL.toNanos());
+            continues = policy.review(nanoClock.getAsLong());
+            storeReleases();
+        } while (continues);
+    }
+
+    private void storeReleases() {
+        try {
+            if (!isDisabled()) {
+                log.flush();
+            }
+        } catch (BlockException _) {
+            // The file still covers every mark. The next mark or flush repeats the store, and handles its failure.
+        }
     }
 
     /// Marks everything and refers to another generation. Success enables a disabled bitmap again.
@@ -223,10 +263,13 @@ public final class WriteIntentBitmap implements Closeable {
         }
     }
 
-    /// Closes the file without a flush. Later changes fail, and leave the file as it is.
+    /// Closes the file, with a flush only to release reservations. Later changes fail, and leave the file as it is.
     @Override
     public void close() throws BlockException {
         closed = true;
+        if (policy.endBurst()) {
+            storeReleases();
+        }
         log.close();
     }
 }

@@ -33,7 +33,8 @@ import org.slf4j.LoggerFactory;
 /// Only these need to be resynchronised after a crash.
 ///
 /// A region is marked before the first write to it reaches the disk, which costs that write a sync. The caller
-/// clears the mark once the replica has caught up. A clear that is lost only causes an extra comparison.
+/// clears the mark once the replica has caught up. A clear that is lost only causes an extra comparison. The file
+/// does not distinguish [Reservations] from marks.
 ///
 /// The marks are relative to one generation of the replica ([#baseline]). Any other replica may differ everywhere.
 ///
@@ -79,6 +80,7 @@ public final class WriteIntentFile implements Closeable {
     /// The pages that must be written. Set after the marks in them change.
     private final ClusterBitmap changed;
 
+    private final Reservations reservations;
     private final Flusher flusher = Flusher.retrying(this::store);
     private volatile UUID baseline = NOTHING;
 
@@ -91,6 +93,7 @@ public final class WriteIntentFile implements Closeable {
         marked = new ClusterBitmap(regions);
         durable = new ClusterBitmap(regions);
         written = new ClusterBitmap(regions);
+        reservations = new Reservations(regions);
         changed = new ClusterBitmap(Math.ceilDiv(regions, (long) PAGE_BITS));
     }
 
@@ -271,6 +274,20 @@ public final class WriteIntentFile implements Closeable {
         return true;
     }
 
+    /// Marks a range that is about to be written, if it is reserved. That needs no I/O.
+    boolean markReserved(long offset, long length) {
+        long from = offset / REGION_BYTES;
+        long to = Math.ceilDiv(offset + length, (long) REGION_BYTES);
+        return reservations.ifDurable(from, to, () -> {
+            written.set(from, to);
+            // A concurrent clear must not leave the region durable but unmarked.
+            do {
+                marked.set(from, to);
+                durable.set(from, to);
+            } while (!marked.allSet(from, to));
+        });
+    }
+
     /// Durably marks a range that is about to be written. Concurrent callers share a sync.
     public void mark(long offset, long length) throws BlockException {
         if (length == 0 || markNow(offset, length)) {
@@ -281,7 +298,7 @@ public final class WriteIntentFile implements Closeable {
         written.set(from, to);
         do {
             marked.set(from, to);
-            changed.set(from / PAGE_BITS, (to - 1) / PAGE_BITS + 1);
+            changePages(from, to);
             flusher.flush();
             durable.set(from, to);
             // A region that is marked ahead of its writers may have been cleared meanwhile.
@@ -325,6 +342,21 @@ public final class WriteIntentFile implements Closeable {
         // The order matters: otherwise a concurrent mark could leave the region durable but unmarked.
         marked.clear(from, to);
         durable.clear(from, to);
+        changePages(from, to);
+    }
+
+    /// Reserves the regions from `from` to before `to`, with effect from the next sync.
+    void reserve(long from, long to) {
+        reservations.add(from, to, () -> changePages(from, to));
+    }
+
+    /// Releases a range that was passed to [#reserve]. Its marks stay. The next sync stores the change.
+    void release(long from, long to) {
+        reservations.remove(from, to);
+        changePages(from, to);
+    }
+
+    private void changePages(long from, long to) {
         changed.set(from / PAGE_BITS, Math.ceilDiv(to, PAGE_BITS));
     }
 
@@ -345,6 +377,7 @@ public final class WriteIntentFile implements Closeable {
 
     private @Nullable Void store() throws BlockException {
         boolean stored = false;
+        reservations.beginStore();
         try {
             for (long page = changed.nextSet(0); page < changed.size(); page = changed.nextSet(page + 1)) {
                 changed.clear(page);
@@ -352,13 +385,15 @@ public final class WriteIntentFile implements Closeable {
                 for (long first = page * PAGE_BITS; bits.hasRemaining(); first += SECTOR_BITS) {
                     ByteBuffer sector = bits.slice(bits.position(), SECTOR_BITS / Byte.SIZE);
                     for (long at = first; at < first + SECTOR_BITS; at += Long.SIZE) {
-                        bits.putLong(marked.word64(at));
+                        // The marks are read last, because a region is marked before its reservation is released.
+                        bits.putLong(reservations.word64(at) | marked.word64(at));
                     }
                     bits.putLong(checksum(sector, first));
                 }
                 file.write((page + 1) * PAGE_BYTES, bits.flip(), WriteFlag.NONE);
             }
             file.flush();
+            reservations.endStore();
             stored = true;
             return null;
         } finally {
