@@ -10,6 +10,8 @@ import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.journal.JournalEntry.Kind;
+import dev.lockstep.block.journal.RedoLog.Change;
+import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
@@ -48,13 +50,19 @@ final class BeforeImageSaver {
     /// Entries that wait for a sync. The flusher's lock publishes the outcome.
     private static final class Step {
         final List<JournalEntry> entries;
+
+        /// What the log is to receive in place of the entries, or nothing.
+        final List<Change> changes;
+
         boolean isDurable;
+        boolean isLogged;
 
         @Nullable
         BlockException failure;
 
-        Step(List<JournalEntry> entries) {
+        Step(List<JournalEntry> entries, List<Change> changes) {
             this.entries = entries;
+            this.changes = changes;
         }
     }
 
@@ -90,6 +98,38 @@ final class BeforeImageSaver {
                 boolean _ = saveStep(at, end, false, false);
             }
             at = end;
+        }
+    }
+
+    /// Saves whole clusters together with their new data, and returns whether the [RedoLog] has them. Otherwise they
+    /// may still need [#save].
+    ///
+    /// @param data begins at index 0, and has at most 64 KiB
+    boolean saveAndLog(long offset, ByteBuffer data) throws BlockException {
+        long from = offset / CLUSTER_BYTES;
+        int count = data.limit() / CLUSTER_BYTES;
+        try (var _ = clusters.exclusive(from, count)) {
+            ClusterBitmap saved = journal.chain().saved();
+            if (from + count > saved.size()
+                    || !saved.noneSet(from, from + count)
+                    || journal.log.overlaps(offset, data.limit())) {
+                return false;
+            }
+            List<JournalEntry> entries = new ArrayList<>();
+            read(from, count, entries);
+            ByteBuffer old = entries.getFirst().data();
+            // A replay into a hole would need space, and a lost cluster has no old data.
+            if (entries.stream().allMatch(BeforeImageSaver::isZeroes)) {
+                return false;
+            }
+            List<Change> changes = new ArrayList<>();
+            for (int at = 0; old.remaining() == data.limit() && at < data.limit(); at += CLUSTER_BYTES) {
+                changes.add(new Change(
+                        from + at / CLUSTER_BYTES, old.slice(at, CLUSTER_BYTES), data.slice(at, CLUSTER_BYTES)));
+            }
+            Step step = new Step(entries, changes);
+            store(step);
+            return step.isLogged;
         }
     }
 
@@ -229,17 +269,19 @@ final class BeforeImageSaver {
     }
 
     private void store(List<JournalEntry> entries) throws BlockException {
-        if (entries.isEmpty()) {
-            return;
+        if (!entries.isEmpty()) {
+            store(new Step(entries, List.of()));
         }
+    }
+
+    private void store(Step step) throws BlockException {
         long dataBytes = 0;
-        for (JournalEntry entry : entries) {
+        for (JournalEntry entry : step.entries) {
             dataBytes += entry.data().remaining();
         }
         if (dataBytes > 0) {
             space.admit(dataBytes);
         }
-        Step step = new Step(entries);
         waiting.add(step);
         while (!step.isDurable) {
             commits.flush();
@@ -251,15 +293,13 @@ final class BeforeImageSaver {
 
     private @Nullable Void commit() {
         List<Step> batch = new ArrayList<>();
-        List<JournalEntry> entries = new ArrayList<>();
         for (Step step; batch.size() < BATCH_STEPS_MAX && (step = waiting.poll()) != null; ) {
             batch.add(step);
-            entries.addAll(step.entries);
         }
         BlockException failure = null;
         try {
             if (!batch.isEmpty()) {
-                journal.exclusively(() -> journal.append(entries));
+                journal.exclusively(() -> append(batch));
             }
         } catch (BlockException e) {
             failure = e;
@@ -271,5 +311,21 @@ final class BeforeImageSaver {
             step.isDurable = failure == null;
         }
         return null;
+    }
+
+    private void append(List<Step> batch) throws IOException {
+        List<JournalEntry> entries = new ArrayList<>();
+        List<Change> changes = new ArrayList<>();
+        boolean suitsLog = true;
+        for (Step step : batch) {
+            entries.addAll(step.entries);
+            changes.addAll(step.changes);
+            suitsLog &= !step.changes.isEmpty();
+        }
+        if (suitsLog && journal.appendLogged(changes)) {
+            batch.forEach(step -> step.isLogged = true);
+        } else {
+            journal.append(entries);
+        }
     }
 }

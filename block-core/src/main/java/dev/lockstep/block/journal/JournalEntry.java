@@ -26,6 +26,7 @@ import org.jspecify.annotations.Nullable;
 /// | CONFIRMED | sequence number that is durable in the images | own position | | |
 /// | INDEX | | | runs | key, position and count of each run, sorted |
 /// | END | position of the index | last confirmed sequence number | runs | |
+/// | REDO | [SavedRun#key] | the log's generation | 1 | the old and the new cluster |
 ///
 /// In a snapshot's segment, `other` of BEGIN is a length up to which the file was durable, or 0.
 ///
@@ -41,7 +42,9 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
         /// The last entry of a sealed file.
         END(5),
         /// The only entry of a [SegmentList]'s file.
-        LIST(6);
+        LIST(6),
+        /// A slot of the [RedoLog].
+        REDO(7);
 
         private static final List<Kind> ALL = List.of(values());
 

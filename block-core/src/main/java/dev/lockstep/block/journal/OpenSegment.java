@@ -190,41 +190,91 @@ public final class OpenSegment implements Segment, Closeable {
     /// power cut.
     void append(List<JournalEntry> entries) throws BlockException {
         long from = written;
-        long end = from
-                + JournalEntry.HEADER_BYTES
-                + entries.stream().mapToLong(JournalEntry::bytes).sum();
-        if (end + JournalEntry.HEADER_BYTES > durableFileBytes) {
-            file.grow(end + JournalEntry.HEADER_BYTES);
-            recordLength(from);
+        // With this entry, recovery can tell damage in the earlier entries from an interrupted write.
+        List<JournalEntry> all = new ArrayList<>(List.of(new JournalEntry(Kind.CONFIRMED, confirmed, from, 0)));
+        all.addAll(entries);
+        reserve(all.stream().mapToLong(JournalEntry::bytes).sum());
+        writeAtEnd(all);
+        syncOrFail();
+        publish(from + JournalEntry.HEADER_BYTES, entries);
+        markDurable();
+    }
+
+    /// Makes the file durably longer than its entries and some further bytes.
+    void reserve(long bytes) throws BlockException {
+        long end = written + bytes + JournalEntry.HEADER_BYTES;
+        if (end > durableFileBytes) {
+            file.grow(end);
+            recordLength(durable);
             syncOrFail();
             durableFileBytes = file.size();
         }
-        long at = from;
+    }
+
+    /// Adds SAVED entries that are durable in the [RedoLog], within the space of [#reserve]. [#syncLogged] must precede
+    /// any other change.
+    void appendLogged(List<JournalEntry> entries) throws BlockException {
+        writeAtEnd(entries);
+        publish(written, entries);
+    }
+
+    /// Makes the entries of [#appendLogged] durable. A failed sync may drop them, so it writes them again after one.
+    void syncLogged(RedoLog log) throws IOException {
+        try {
+            if (!hasFailed) {
+                syncOrFail();
+            }
+        } catch (BlockException _) {
+            // The second attempt reports a lasting failure.
+        }
+        if (hasFailed) {
+            reopen();
+            RedoLog.Contents logged = log.read();
+            if (!logged.isComplete()) {
+                throw span.damaged();
+            }
+            for (RedoLog.Change change : logged.changes()) {
+                SavedRun run = runs.next(change.key());
+                if (run != null && run.key() == change.key() && run.position() > durable) {
+                    write(run.position() - JournalEntry.HEADER_BYTES, change.saved());
+                }
+            }
+            syncOrFail();
+        }
+        markDurable();
+    }
+
+    private void writeAtEnd(List<JournalEntry> entries) throws BlockException {
+        long at = written;
         ByteBuffer pooled = CopyBuffers.take();
         try {
             ByteBuffer out = pooled.duplicate().order(ByteOrder.LITTLE_ENDIAN);
-            // With this entry, recovery can tell damage in the earlier entries from an interrupted write.
-            new JournalEntry(Kind.CONFIRMED, confirmed, from, 0).put(out);
             for (JournalEntry entry : entries) {
                 if (out.remaining() < entry.bytes()) {
                     at = writeOut(at, out);
                 }
                 entry.put(out);
             }
-            at = writeOut(at, out);
+            long _ = writeOut(at, out);
         } finally {
             CopyBuffers.giveBack(pooled);
         }
-        syncOrFail();
-        written = at;
-        durable = at;
-        at = from + JournalEntry.HEADER_BYTES;
+    }
+
+    /// Shows readers the entries that have been written at a position.
+    private void publish(long position, List<JournalEntry> entries) {
+        long at = position;
         for (JournalEntry entry : entries) {
             add(entry, at);
             at += entry.bytes();
         }
+        written = at;
+    }
+
+    private void markDurable() {
+        durable = written;
         try {
-            recordLength(end);
+            recordLength(durable);
         } catch (BlockException _) {
             // The entries are durable, and the previous length is still true.
             hasFailed = true;
@@ -297,9 +347,7 @@ public final class OpenSegment implements Segment, Closeable {
     /// @param isDurable whether the end entry is synced too
     SealedSegment seal(boolean isDurable) throws IOException {
         if (hasFailed) {
-            device.close();
-            device = directory.open(span.fileName());
-            file = HostFile.ofImage(new Gate(device));
+            reopen();
         }
         hasFailed = isDurable;
         drain();
@@ -326,6 +374,12 @@ public final class OpenSegment implements Segment, Closeable {
         }
         close();
         return new SealedSegment(directory, span, start, last, length, summary, damage);
+    }
+
+    private void reopen() throws IOException {
+        device.close();
+        device = directory.open(span.fileName());
+        file = HostFile.ofImage(new Gate(device));
     }
 
     @Override

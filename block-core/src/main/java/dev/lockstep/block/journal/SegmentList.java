@@ -54,6 +54,9 @@ final class SegmentList {
     private final SegmentDirectory directory;
     private long sequence;
 
+    /// The ID of the [RedoLog] in use, or 0. It is stored as the entry's `other`.
+    long logId;
+
     /// The number of the last list that both files have held.
     private volatile long durable;
 
@@ -92,6 +95,7 @@ final class SegmentList {
             }
             return null;
         }
+        logId = newest.other();
         isOutdated = newest.number() < sequence;
         sequence = Math.max(sequence, newest.number());
         ByteBuffer rows = newest.data().order(ByteOrder.LITTLE_ENDIAN);
@@ -183,7 +187,7 @@ final class SegmentList {
             throw new BlockException(
                     BlockException.Kind.NO_SPACE, "the snapshots have too many segments; delete the oldest snapshot");
         }
-        JournalEntry entry = new JournalEntry(JournalEntry.Kind.LIST, ++sequence, 0, links.size(), rows.flip());
+        JournalEntry entry = new JournalEntry(JournalEntry.Kind.LIST, ++sequence, logId, links.size(), rows.flip());
         // Only a write of a whole page replaces a bad sector.
         ByteBuffer bytes = littleEndian(Math.ceilDiv(entry.bytes(), PAGE_BYTES) * PAGE_BYTES);
         entry.put(bytes);

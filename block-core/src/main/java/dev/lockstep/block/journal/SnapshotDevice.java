@@ -30,7 +30,8 @@ import org.jspecify.annotations.Nullable;
 /// is no space fails with `NO_SPACE`. The image may grow, and each snapshot keeps its size.
 ///
 /// Without snapshots the filter has no files. With any number it has one open file, one bit for each cluster of the
-/// image and the index of one segment. It has a thread only while it merges.
+/// image and the index of one segment. It has a thread only while it merges, and a [RedoLog] only while
+/// [DurableWrite]s use it.
 ///
 /// @hidden
 public final class SnapshotDevice extends FilterDevice {
@@ -42,6 +43,7 @@ public final class SnapshotDevice extends FilterDevice {
     final Compactor compactor;
     final SpaceGuard space;
     private final BeforeImageSaver saver;
+    private final LoggedWrites logged;
 
     /// The ranges of the repairs in flight.
     private final List<Extent> repairs = new CopyOnWriteArrayList<>();
@@ -69,12 +71,13 @@ public final class SnapshotDevice extends FilterDevice {
         journal = new SnapshotJournal(image.description(), directory, segmentBytes, onDamage);
         saver = new BeforeImageSaver(image, journal, space, this::checkShared);
         compactor = new Compactor(image.description(), journal, merges);
-        journal.exclusively(() -> journal.load(listNumber));
+        logged = new LoggedWrites(image, journal, saver, space);
+        journal.exclusively(() -> logged.load(journal.load(listNumber)));
         compactor.request();
     }
 
     /// Opens the snapshots of an image, and recovers them from a crash. Damage does not fail it, and appears in
-    /// [#list].
+    /// [#list]. [#replayLog] must precede the first request.
     ///
     /// @param directory is created for the first snapshot
     /// @param listNumber an earlier result of [#listNumber], or 0. The snapshots of an older list count as damaged
@@ -93,6 +96,20 @@ public final class SnapshotDevice extends FilterDevice {
                 task -> Thread.ofVirtual().name("snapshot-merge").start(task));
     }
 
+    /// Gives the image the durable writes that a crash has left only in the redo log. After a failure the image must
+    /// not be used, and the log is kept.
+    public void replayLog() throws BlockException {
+        try {
+            logged.remove();
+        } catch (BlockException e) {
+            throw new BlockException(
+                    e.kind(),
+                    "%s: cannot replay the redo log of its snapshots: %s; check the drive and its free space"
+                            .formatted(description(), e.getMessage()),
+                    e);
+        }
+    }
+
     /// Returns a number that grows with each durable change of the list of segments. It does not block.
     public long listNumber() {
         return journal.list.durableNumber();
@@ -101,30 +118,52 @@ public final class SnapshotDevice extends FilterDevice {
     @Override
     public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
         if (!saver.isSaved(offset, source.remaining()) && !isRepair(offset, source.remaining())) {
+            DurableWrite durable = DurableWrite.current();
+            if (durable != null && durable.hasRange(offset, source.remaining()) && logged.write(offset, source)) {
+                durable.isLogged = true;
+                return;
+            }
             saver.save(offset, source.remaining(), false);
         }
+        logged.release(offset, source.remaining());
         child.write(offset, source, flags);
     }
 
     @Override
+    public void flush() throws BlockException {
+        DurableWrite durable = DurableWrite.current();
+        if (durable == null) {
+            logged.flush();
+        } else if (!durable.isLogged) {
+            logged.flushImage();
+        }
+    }
+
+    private boolean isWritableNow(long offset, long length) {
+        return saver.isSaved(offset, length) && !journal.log.overlaps(offset, length);
+    }
+
+    @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-        return saver.isSaved(offset, source.remaining()) && child.writeNow(offset, source);
+        return isWritableNow(offset, source.remaining()) && child.writeNow(offset, source);
     }
 
     @Override
     public int storeNow(long offset, int length, PagePipe pipe) throws BlockException {
-        return saver.isSaved(offset, length) ? child.storeNow(offset, length, pipe) : 0;
+        return isWritableNow(offset, length) ? child.storeNow(offset, length, pipe) : 0;
     }
 
     @Override
     public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
         saver.save(offset, length, true);
+        logged.release(offset, length);
         child.zero(offset, length, flags);
     }
 
     @Override
     public void discard(long offset, long length) throws BlockException {
         saver.save(offset, length, true);
+        logged.release(offset, length);
         child.discard(offset, length);
     }
 
@@ -205,7 +244,9 @@ public final class SnapshotDevice extends FilterDevice {
     /// @throws BlockException with `GONE` if it has not been cut, or has been deleted
     public void makeDurable(String id) throws BlockException {
         int _ = find(journal.chain(), id);
-        child.flush();
+        // A restart adds the before-images of the log to the newest snapshot.
+        logged.remove();
+        logged.flushImage();
         journal.exclusively(() -> {
             Chain chain = journal.chain();
             Boundary durable = new Boundary(id, chain.boundary(find(chain, id)).size(), true);
@@ -320,11 +361,13 @@ public final class SnapshotDevice extends FilterDevice {
     }
 
     /// Looks for files that another program has removed, shortened or put back, and updates the damage in [#list].
+    /// Removes a redo log that has been idle since the last call.
     public void inspect() throws BlockException {
         if (!journal.chain().files().isEmpty()) {
             journal.exclusively(journal::inspect);
             journal.verifyReturned();
         }
+        logged.inspect();
     }
 
     /// Deletes the files of interrupted transfers and of a lost list. Call it when no snapshot is missing.
@@ -342,6 +385,12 @@ public final class SnapshotDevice extends FilterDevice {
     @Override
     public void close() throws BlockException {
         compactor.stop();
-        journal.close();
+        try {
+            if (!journal.isClosed()) {
+                logged.removeUnlessNeeded();
+            }
+        } finally {
+            journal.close();
+        }
     }
 }

@@ -45,6 +45,8 @@ public enum Feature {
     SCHEDULE_TIMING("--at or --rate", 4),
     /// Earlier releases would neither label such a backup nor warn of it.
     UNFROZEN_RUNS("continuing without a freeze", 4),
+    /// Earlier releases would ignore the log after a crash, so it is used only when the catalog's format excludes them.
+    REDO_LOG("the redo log of snapshots", 4),
     ;
 
     private final String description;

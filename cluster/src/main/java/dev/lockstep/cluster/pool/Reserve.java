@@ -18,6 +18,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -57,6 +58,9 @@ public final class Reserve {
 
     /// Larger writes, which are probably file data, leave half of the allowance to metadata.
     private static final int SMALL_WRITE_BYTES = 64 << 10;
+
+    /// Creating and removing a redo log takes about as long as this many syncs.
+    private static final int LOG_WRITES_MIN = 16;
 
     private static final Duration GRANT_DURATION = Duration.ofHours(1);
 
@@ -108,7 +112,8 @@ public final class Reserve {
     /// twice the reserve.
     ///
     /// @param pool measures the file system of the snapshots, which is not that of an adopted image
-    public SpaceGuard guardSnapshots(Supplier<Pool.Space> pool) {
+    /// @param mayLog whether a redo log is safe; see [SpaceGuard#admitsLog]
+    public SpaceGuard guardSnapshots(Supplier<Pool.Space> pool, BooleanSupplier mayLog) {
         Reserve own = new Reserve(pool, purpose);
         snapshots = own;
         return new SpaceGuard() {
@@ -118,6 +123,11 @@ public final class Reserve {
                     rejectedNanos = OptionalLong.of(Time.nanos());
                     throw noSpaceFor("the data of snapshots");
                 }
+            }
+
+            @Override
+            public boolean admitsLog(int recentWrites) {
+                return recentWrites >= LOG_WRITES_MIN && mayLog.getAsBoolean();
             }
 
             @Override

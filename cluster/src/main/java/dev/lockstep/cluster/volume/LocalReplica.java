@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.volume;
 
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.host.HostReport;
@@ -197,7 +198,7 @@ final class LocalReplica {
                     files.format(),
                     files.state(),
                     clones.open(volume, files, kept::guard),
-                    kept.guardSnapshots(() -> spaceAt(volume, files.state())),
+                    kept.guardSnapshots(() -> spaceAt(volume, files.state()), this::mayUseRedoLog),
                     disk -> isThin ? kept.guard(disk) : disk,
                     host.config().heartbeatTimeout()));
             clones.find(name).ifPresent(LocalClone::start);
@@ -205,6 +206,11 @@ final class LocalReplica {
             nextImageCheck = Deadline.after(IMAGE_CHECK_INTERVAL);
         }
         failure = null;
+    }
+
+    private boolean mayUseRedoLog() {
+        return Feature.REDO_LOG.isIn(host.view().catalog().format())
+                && clones.find(name).filter(LocalClone::isAttached).isEmpty();
     }
 
     private Pool.Space spaceAt(VolumeRecord volume, Path file) {

@@ -21,7 +21,7 @@ class ReserveTest {
     }
 
     private SpaceGuard replica(Reserve.Purpose purpose) {
-        return new Reserve(this::space, () -> purpose).guardSnapshots(this::space);
+        return new Reserve(this::space, () -> purpose).guardSnapshots(this::space, () -> true);
     }
 
     /// Writes until a request is rejected, and returns how much was accepted.
@@ -49,7 +49,7 @@ class ReserveTest {
     @Test
     void each_grant_leaves_space_for_another() {
         Reserve reserve = new Reserve(this::space, () -> Reserve.Purpose.CLIENTS);
-        SpaceGuard guard = reserve.guardSnapshots(this::space);
+        SpaceGuard guard = reserve.guardSnapshots(this::space, () -> true);
         assertEquals(2 * MIB, fill(guard, SMALL));
         for (long expected = 6 * MIB; expected > MIB; expected /= 2) {
             assertEquals(OptionalLong.of(expected), reserve.grant());

@@ -130,7 +130,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         fence = PeerProbe.fence(options, this::silentPrimary);
         reporter = resources.add(new NodeReporter(options, hosting, monitor, first.node(), fence));
         actor = new Actor(options.name, first, this, options.arbiter, this);
-        journal.checkWith(checksums, upkeep::checkShared);
+        journal.start(checksums, upkeep::checkShared);
         journal.reportTo(actor::post);
         serve(first.node());
     }

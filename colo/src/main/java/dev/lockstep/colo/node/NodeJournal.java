@@ -212,8 +212,11 @@ final class NodeJournal implements AutoCloseable {
                 });
     }
 
-    /// Lets the checksums keep damage out of the snapshots. Call it before the first write.
-    void checkWith(NodeChecksums checksums, SnapshotDevice.SharedCheck check) {
+    /// Lets the checksums keep damage out of the snapshots, after replaying the redo log. Call it before the first request.
+    void start(NodeChecksums checksums, SnapshotDevice.SharedCheck check) throws BlockException {
+        if (device != null) {
+            device.replayLog();
+        }
         device().ifPresent(journal -> {
             journal.setSharedCheck(check);
             checksums.device().ifPresent(it -> upkeep.suspects.beginSearch(journal, it));

@@ -17,6 +17,7 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Startable;
+import dev.lockstep.block.journal.DurableWrite;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.primary.IoGuard;
 import dev.lockstep.unix.LoopThreads;
@@ -325,11 +326,13 @@ final class WatchedDisk {
         /// costs two more wake-ups.
         private Call startSyncing(Failure range, Io io) {
             IoWatchdog.Operation operation = watchdog.begin(name, range);
-            Call call = new Call(operation, () -> {
+            Io both = () -> {
                 io.run();
                 operation.beginFlush();
                 child.flush();
-            });
+            };
+            Call call = new Call(
+                    operation, range.write() ? () -> DurableWrite.run(range.offset(), range.length(), both::run) : both);
             if (DedicatedThread.isCurrent() && !hasSuccessor) {
                 // A secondary's request is never abandoned.
                 call.run();

@@ -1,0 +1,49 @@
+package dev.lockstep.block.journal;
+
+import dev.lockstep.block.BlockException;
+import org.jspecify.annotations.Nullable;
+
+/// A write with FUA that one thread executes as a write and a flush, in order to distinguish their failures.
+///
+/// That flush need not cover other writes, so a [SnapshotDevice] omits it if its redo log has the write. No device
+/// between the caller and that filter may share the flush with another request.
+///
+/// @hidden
+public final class DurableWrite {
+    private static final ScopedValue<DurableWrite> CURRENT = ScopedValue.newInstance();
+
+    private final long offset;
+    private final long length;
+
+    /// Whether the write is already durable.
+    boolean isLogged;
+
+    /// The write and its flush.
+    @FunctionalInterface
+    public interface Steps {
+        void run() throws BlockException;
+    }
+
+    private DurableWrite(long offset, long length) {
+        this.offset = offset;
+        this.length = length;
+    }
+
+    /// Runs the write of a range of bytes, and its flush.
+    public static void run(long offset, long length, Steps writeAndFlush) throws BlockException {
+        boolean _ = ScopedValue.where(CURRENT, new DurableWrite(offset, length)).call(() -> {
+            writeAndFlush.run();
+            return true;
+        });
+    }
+
+    /// Returns the write that the calling thread executes, or null.
+    static @Nullable DurableWrite current() {
+        return CURRENT.isBound() ? CURRENT.get() : null;
+    }
+
+    /// Whether a request is the whole write, and not a piece of it.
+    boolean hasRange(long offset, long length) {
+        return this.offset == offset && this.length == length;
+    }
+}
