@@ -4,7 +4,7 @@ import java.nio.ByteBuffer;
 /// Marks a platform thread that works for one disk only, so that a wait for that disk delays no other.
 ///
 /// On such a thread, [BlockDevice#writeNow] may wait for the page cache. It still declines a write that needs a
-/// read or a sync first, because such writes are faster in parallel.
+/// read or a sync first, because such writes are faster in parallel, except in a [WriteBatch].
 ///
 /// @hidden
 

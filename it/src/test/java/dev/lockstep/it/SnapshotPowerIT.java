@@ -214,7 +214,7 @@ class SnapshotPowerIT {
         return last;
     }
 
-    /// Cuts the power of all hosts as soon as a revert is recorded.
+    /// Cuts the power of all hosts as soon as a revert is recorded, and while another volume uses its redo logs.
     private void cutUnderRevert() throws Exception {
         TestSnapshots host = cluster.on("a");
         int[] old = random.ints(REVERTED_MIB, 1, 100).toArray();
@@ -224,6 +224,7 @@ class SnapshotPowerIT {
         List<SnapshotStatus> _ = host.create("data@old");
         host.fill("data", newer);
         List<SnapshotStatus> _ = host.create("data@newer");
+        commitAfterSnapshot(host);
         Future<?> revert = background.submit(() -> {
             host.revert("data@old");
             return null;
@@ -243,6 +244,32 @@ class SnapshotPowerIT {
                         return true;
                     });
             cluster.on(reader).assertFilled("data@newer", newer);
+            assertBlocks(cluster.on(reader), "left@logged", -1);
+            assertBlocks(cluster.on(reader), "left", -2);
+        }
+    }
+
+    /// Overwrites `left` with writes of which most are durable only in the redo logs.
+    private static void commitAfterSnapshot(TestSnapshots host) throws Exception {
+        try (RemoteDevice disk = host.open("left")) {
+            for (long index = 0; index < BLOCKS; index++) {
+                disk.write(index * BLOCK, block(-1), Set.of());
+            }
+            List<SnapshotStatus> _ = host.create("left@logged");
+            for (long index = 0; index < BLOCKS; index++) {
+                disk.write(index * BLOCK, block(-2), Set.of());
+                disk.flush();
+            }
+        }
+    }
+
+    private static void assertBlocks(TestSnapshots host, String name, long number) throws IOException {
+        try (RemoteDevice disk = host.open(name)) {
+            for (long index = 0; index < BLOCKS; index++) {
+                ByteBuffer found = ByteBuffer.allocate(BLOCK);
+                disk.read(index * BLOCK, found);
+                assertEquals(block(number), found.flip(), "block %d of %s".formatted(index, name));
+            }
         }
     }
 }

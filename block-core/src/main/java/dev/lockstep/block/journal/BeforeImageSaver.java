@@ -7,6 +7,8 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.WriteBatch;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.journal.JournalEntry.Kind;
@@ -17,6 +19,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// Makes the before-images of a range durable in the journal. Thread-safe.
@@ -35,6 +38,13 @@ final class BeforeImageSaver {
 
     /// The most steps that share a sync, which bounds the size of a segment.
     private static final int BATCH_STEPS_MAX = 64;
+
+    /// A [WriteBatch] waits for a sync while `firstWrites` is above half of this.
+    private static final int SCORE_MAX = 32;
+
+    /// Rises by 1 with each first write of a [WriteBatch], and falls by 1 with each other write. Where those are the
+    /// majority, they must not wait for the journal.
+    private final AtomicInteger firstWrites = new AtomicInteger();
 
     private final BlockDevice image;
     private final SnapshotJournal journal;
@@ -98,6 +108,62 @@ final class BeforeImageSaver {
                 boolean _ = saveStep(at, end, false, false);
             }
             at = end;
+        }
+    }
+
+    /// Defers a small first write, or saves the ranges of all deferred ones. A range may remain unsaved.
+    void saveInBatch(WriteBatch batch, long offset, int length) throws BlockException {
+        if (batch.isRepeating()) {
+            saveCached(batch.takeDeferred());
+        } else if (isSaved(offset, length)) {
+            firstWrites.updateAndGet(score -> Math.max(0, score - 1));
+        } else if (firstWrites.updateAndGet(score -> Math.min(SCORE_MAX, score + 1)) > SCORE_MAX / 2
+                && length <= SMALL_WRITE_BYTES
+                && aheadBytes(journal.chain().saved(), offset, length) == 0) {
+            batch.defer(offset, length);
+        }
+    }
+
+    /// Saves with one sync those ranges whose data is cached and not locked. Holes and failed reads are left to [#save].
+    private void saveCached(List<Extent> ranges) throws BlockException {
+        List<RangeLock.Hold> holds = new ArrayList<>();
+        try {
+            List<JournalEntry> entries = new ArrayList<>();
+            long total = 0;
+            for (Extent range : ranges) {
+                long from = range.offset() / CLUSTER_BYTES;
+                long to = Math.ceilDiv(range.end(), CLUSTER_BYTES);
+                total += to - from;
+                RangeLock.Hold hold = total > STEP_CLUSTERS ? null : clusters.tryExclusive(from, to - from);
+                if (hold != null) {
+                    holds.add(hold);
+                    entries.addAll(readCached(from, to));
+                }
+            }
+            store(entries);
+        } catch (BlockException e) {
+            // Some of the writes may still fit.
+            if (e.kind() != BlockException.Kind.NO_SPACE) {
+                throw e;
+            }
+        } finally {
+            holds.forEach(RangeLock.Hold::close);
+        }
+    }
+
+    private List<JournalEntry> readCached(long from, long to) {
+        ClusterBitmap saved = journal.chain().saved();
+        if (to > Math.min(saved.size(), image.size() / CLUSTER_BYTES) || !saved.noneSet(from, to)) {
+            return List.of();
+        }
+        ByteBuffer old = ByteBuffer.allocate((int) (to - from) * CLUSTER_BYTES);
+        try {
+            shared.check(from * CLUSTER_BYTES, old.limit());
+            return readNow(from * CLUSTER_BYTES, old.duplicate()) && !Zeroes.fill(old)
+                    ? OpenSegment.entries(from, old)
+                    : List.of();
+        } catch (BlockException _) {
+            return List.of();
         }
     }
 

@@ -71,6 +71,9 @@ final class LoggedWrites {
         }
         RedoLog.Contents found = log.recover(id);
         needsReplay = !log.isEmpty();
+        if (needsReplay) {
+            LOG.info("{}: replaying {} blocks from the redo log", image.description(), found.changes().size());
+        }
         List<JournalEntry> missing = found.changes().stream()
                 .filter(it -> isInImage(it) && !saver.isSaved(it.key() * CLUSTER_BYTES, CLUSTER_BYTES))
                 .map(Change::saved)
@@ -161,7 +164,7 @@ final class LoggedWrites {
 
     /// Flushes the image, and retires the log.
     void flush() throws BlockException {
-        if (log.isEmpty() || !retire()) {
+        if ((log.isEmpty() && !needsReplay) || !retire()) {
             flushImage();
         }
     }
@@ -243,8 +246,21 @@ final class LoggedWrites {
         }
     }
 
-    /// Removes the log, unless it awaits a replay.
-    void removeUnlessNeeded() throws BlockException {
+    /// Makes [#close] leave the log to the next start.
+    void abandon() {
+        needsReplay = true;
+    }
+
+    /// Removes the log, or leaves it to the next start.
+    void close() {
+        try {
+            removeUnlessNeeded();
+        } catch (BlockException e) {
+            LOG.warn("{}: the next start replays the redo log: {}", image.description(), e.getMessage());
+        }
+    }
+
+    private void removeUnlessNeeded() throws BlockException {
         if (!needsReplay) {
             remove();
         }

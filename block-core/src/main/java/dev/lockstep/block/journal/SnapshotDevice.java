@@ -7,6 +7,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.PagePipe;
+import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.journal.Chain.Boundary;
@@ -145,6 +146,10 @@ public final class SnapshotDevice extends FilterDevice {
 
     @Override
     public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+        WriteBatch batch = WriteBatch.current();
+        if (batch != null && !isRepair(offset, source.remaining())) {
+            saver.saveInBatch(batch, offset, source.remaining());
+        }
         return isWritableNow(offset, source.remaining()) && child.writeNow(offset, source);
     }
 
@@ -381,16 +386,18 @@ public final class SnapshotDevice extends FilterDevice {
         }
     }
 
+    /// Makes [#close] keep the redo log, as if the process had been killed.
+    public void abandon() {
+        logged.abandon();
+    }
+
     /// Closes the journal's files, and leaves the image open.
     @Override
     public void close() throws BlockException {
         compactor.stop();
-        try {
-            if (!journal.isClosed()) {
-                logged.removeUnlessNeeded();
-            }
-        } finally {
-            journal.close();
+        if (!journal.isClosed()) {
+            logged.close();
         }
+        journal.close();
     }
 }

@@ -1,6 +1,8 @@
 package dev.lockstep.colo.node;
 
+import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.file.BatchWorker;
+import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /// Executes the cached writes of one replica in batches, on one thread. A file's cached writes exclude each other
@@ -17,7 +19,7 @@ final class DiskWriter {
         boolean runCached();
     }
 
-    private final BatchWorker<Write> worker = new BatchWorker<>(batch -> batch.forEach(this::execute));
+    private final BatchWorker<Write> worker = new BatchWorker<>(this::execute);
     private final AtomicInteger declined = new AtomicInteger();
 
     /// Starts a write. It does not block.
@@ -29,12 +31,9 @@ final class DiskWriter {
         }
     }
 
-    private void execute(Write write) {
-        if (write.runCached()) {
-            declined.set(0);
-        } else {
-            declined.updateAndGet(count -> Math.min(count + 1, DECLINED_MAX));
-            Thread.startVirtualThread(write);
-        }
+    private void execute(List<Write> batch) {
+        List<Write> rest = WriteBatch.run(batch, Write::runCached);
+        declined.updateAndGet(count -> rest.size() < batch.size() ? 0 : Math.min(count + rest.size(), DECLINED_MAX));
+        rest.forEach(Thread::startVirtualThread);
     }
 }

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.checksum.Integrity;
+import dev.lockstep.block.journal.SnapshotDevice;
 import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ArbiterComparison;
 import dev.lockstep.colo.ColoMonitor;
@@ -423,6 +424,7 @@ public final class ReplicaNode implements Side, MemberNode {
     public void crash() throws IOException {
         closing = true;
         executor.checksums().abandon();
+        executor.journal().device().ifPresent(SnapshotDevice::abandon);
         actor.close();
         executor.peer().close();
         // This wakes the node's owner, which must find nothing left to stop cleanly.

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.DiskModel;
 import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.journal.SpaceGuard;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
@@ -59,11 +60,26 @@ final class Nodes extends Redundancy {
     private @Nullable RemoteDevice client;
     private int clientHost;
     private int attempts;
+    private SpaceGuard snapshotSpace = SpaceGuard.NONE;
 
     Nodes(Cell cell, Path directory, Judge judge, ArbiterOptions arbiter) {
         super(cell, directory, judge);
         this.arbiter = arbiter;
         volume = String.valueOf(directory.getFileName());
+    }
+
+    /// Makes the members use the redo log from their first durable write on.
+    Nodes withRedoLog() {
+        snapshotSpace = new SpaceGuard() {
+            @Override
+            public void admit(long bytes) {}
+
+            @Override
+            public boolean admitsLog(int recentWrites) {
+                return true;
+            }
+        };
+        return this;
     }
 
     @Override
@@ -99,6 +115,7 @@ final class Nodes extends Redundancy {
                 .clientTimeout(TIMEOUT);
         if (cell.kind().hasMembers()) {
             options.members(name(copy), copies().stream().map(this::member).toList())
+                    .snapshotSpace(snapshotSpace)
                     .arbiter(arbiter);
         } else {
             options.peer(socket(1 - copy, "target"), socket(1 - copy, "monitor"));

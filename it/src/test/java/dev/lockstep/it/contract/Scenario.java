@@ -44,6 +44,9 @@ final class Scenario implements Redundancy.Judge, Closeable {
     /// The offset of a block that is written after the damage.
     private static final int LATER = 4 * BLOCK;
 
+    /// The offset of a block whose write before a crash may be durable only in the redo log.
+    private static final int LOGGED = 6 * BLOCK;
+
     private static final int SIZE = 8 * BLOCK;
 
     /// The limits that the cell has needed.
@@ -63,7 +66,7 @@ final class Scenario implements Redundancy.Judge, Closeable {
     Scenario(Cell cell, Path directory, ArbiterOptions arbiter) {
         this.cell = cell;
         random = Seeds.scrambled(Seeds.get() * 31 + cell.toString().hashCode());
-        disk = cell.kind().isQuorum() ? new Quorum(cell, directory, this) : new Nodes(cell, directory, this, arbiter);
+        disk = cell.kind().isQuorum() ? new Quorum(cell, directory, this) : new Nodes(cell, directory, this, arbiter).withRedoLog();
         injury = new Injury(cell, disk, random);
     }
 
@@ -201,16 +204,15 @@ final class Scenario implements Redundancy.Judge, Closeable {
         }
     }
 
-    /// Cuts the power of some hosts, of which one loses an unflushed write.
+    /// Cuts the power of some hosts, of which one loses the writes that its image has not synced.
     private void crash(List<Integer> copies) throws Exception {
         Path loser = disk.image(copies.get(random.nextInt(copies.size())));
         byte[] flushed = Arrays.copyOfRange(content, LATER, LATER + BLOCK);
-        try (FaultyDrive syncs = new FaultyDrive(FaultyDrive.Kind.COUNT_SYNCS, loser, 0)) {
-            write(LATER, BLOCK, WriteFlag.NONE);
-            cutPower(copies);
-            if (syncs.end() == 0) {
-                Injury.overwrite(loser, LATER, flushed);
-            }
+        Redundancy.Step cut = () -> writeAndLose(loser, LATER, WriteFlag.NONE, () -> cutPower(copies));
+        if (snapshots.isEmpty()) {
+            cut.run();
+        } else {
+            writeAndLose(loser, LOGGED, WriteFlag.DURABLE, cut);
         }
         injury.inflict();
         disk.start();
@@ -226,6 +228,18 @@ final class Scenario implements Redundancy.Judge, Closeable {
                 System.arraycopy(flushed, 0, content, LATER, BLOCK);
             }
         });
+    }
+
+    /// Writes a block, runs a power cut, and undoes the write in an image that has not been synced meanwhile.
+    private void writeAndLose(Path image, int offset, Set<WriteFlag> flags, Redundancy.Step cut) throws Exception {
+        byte[] before = Arrays.copyOfRange(content, offset, offset + BLOCK);
+        try (FaultyDrive syncs = new FaultyDrive(FaultyDrive.Kind.COUNT_SYNCS, image, 0)) {
+            write(offset, BLOCK, flags);
+            cut.run();
+            if (syncs.end() == 0) {
+                Injury.overwrite(image, offset, before);
+            }
+        }
     }
 
     private void cutPower(List<Integer> copies) throws Exception {

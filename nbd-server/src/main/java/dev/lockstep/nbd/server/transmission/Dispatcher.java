@@ -1,6 +1,7 @@
 package dev.lockstep.nbd.server.transmission;
 
 import dev.lockstep.block.DedicatedThread;
+import dev.lockstep.block.WriteBatch;
 import dev.lockstep.nbd.NbdProtocol;
 import io.netty.channel.EventLoop;
 import java.util.ArrayList;
@@ -48,7 +49,9 @@ final class Dispatcher {
 
     private void write(List<Request> batch) {
         if (isReplica) {
-            batch.removeIf(Dispatcher::isPassedOn);
+            List<Request> declined = WriteBatch.run(batch, Request::writeCached);
+            batch.removeAll(declined);
+            declined.forEach(Thread::startVirtualThread);
         } else {
             batch.forEach(Request::executeCatching);
         }
