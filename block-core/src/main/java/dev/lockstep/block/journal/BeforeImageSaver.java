@@ -124,7 +124,8 @@ final class BeforeImageSaver {
         }
     }
 
-    /// Saves with one sync those ranges whose data is cached and not locked. Holes and failed reads are left to [#save].
+    /// Saves with one sync those ranges whose data is cached and not locked. Holes and failed reads are left to
+    /// [#save].
     private void saveCached(List<Extent> ranges) throws BlockException {
         List<RangeLock.Hold> holds = new ArrayList<>();
         try {
@@ -388,7 +389,7 @@ final class BeforeImageSaver {
             changes.addAll(step.changes);
             suitsLog &= !step.changes.isEmpty();
         }
-        if (suitsLog && journal.appendLogged(changes)) {
+        if (suitsLog && journal.loggedTail.append(changes)) {
             batch.forEach(step -> step.isLogged = true);
         } else {
             journal.append(entries);

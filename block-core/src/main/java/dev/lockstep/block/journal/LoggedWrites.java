@@ -72,7 +72,10 @@ final class LoggedWrites {
         RedoLog.Contents found = log.recover(id);
         needsReplay = !log.isEmpty();
         if (needsReplay) {
-            LOG.info("{}: replaying {} blocks from the redo log", image.description(), found.changes().size());
+            LOG.info(
+                    "{}: replaying {} blocks from the redo log",
+                    image.description(),
+                    found.changes().size());
         }
         List<JournalEntry> missing = found.changes().stream()
                 .filter(it -> isInImage(it) && !saver.isSaved(it.key() * CLUSTER_BYTES, CLUSTER_BYTES))
@@ -203,7 +206,7 @@ final class LoggedWrites {
         flushImage();
         needsReplay = false;
         journal.exclusively(() -> {
-            journal.syncLogged();
+            journal.loggedTail.sync();
             if (!journal.list.hasDamageOf(journal.chain())) {
                 journal.inspect();
             }

@@ -211,36 +211,33 @@ public final class OpenSegment implements Segment, Closeable {
         }
     }
 
-    /// Adds SAVED entries that are durable in the [RedoLog], within the space of [#reserve]. [#syncLogged] must precede
+    /// Adds SAVED entries that are durable in the [RedoLog], within the space of [#reserve]. [#syncAppended] must
+    /// precede
     /// any other change.
     void appendLogged(List<JournalEntry> entries) throws BlockException {
         writeAtEnd(entries);
         publish(written, entries);
     }
 
-    /// Makes the entries of [#appendLogged] durable. A failed sync may drop them, so it writes them again after one.
-    void syncLogged(RedoLog log) throws IOException {
-        try {
-            if (!hasFailed) {
-                syncOrFail();
-            }
-        } catch (BlockException _) {
-            // The second attempt reports a lasting failure.
-        }
+    /// Makes the entries of [#appendLogged] durable. After a failure, only [#rewrite] can do that.
+    void syncAppended() throws BlockException {
         if (hasFailed) {
-            reopen();
-            RedoLog.Contents logged = log.read();
-            if (!logged.isComplete()) {
-                throw span.damaged();
-            }
-            for (RedoLog.Change change : logged.changes()) {
-                SavedRun run = runs.next(change.key());
-                if (run != null && run.key() == change.key() && run.position() > durable) {
-                    write(run.position() - JournalEntry.HEADER_BYTES, change.saved());
-                }
-            }
-            syncOrFail();
+            throw span.damaged();
         }
+        syncOrFail();
+        markDurable();
+    }
+
+    /// Writes those of some entries again that are not durable, and syncs them.
+    void rewrite(List<JournalEntry> entries) throws IOException {
+        reopen();
+        for (JournalEntry entry : entries) {
+            SavedRun run = runs.next(entry.number());
+            if (run != null && run.key() == entry.number() && run.position() > durable) {
+                write(run.position() - JournalEntry.HEADER_BYTES, entry);
+            }
+        }
+        syncOrFail();
         markDurable();
     }
 

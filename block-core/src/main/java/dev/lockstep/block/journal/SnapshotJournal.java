@@ -45,6 +45,7 @@ final class SnapshotJournal {
     private final Runnable onDamage;
     final SegmentList list;
     final RedoLog log;
+    final LoggedTail loggedTail = new LoggedTail(this);
     private final AtomicReference<Chain> chain = new AtomicReference<>(Chain.EMPTY);
     private final Semaphore changing = new Semaphore(1, true);
 
@@ -57,9 +58,6 @@ final class SnapshotJournal {
     private final AtomicInteger readers = new AtomicInteger();
 
     private volatile boolean isClosed;
-
-    /// The segment whose last entries are durable only in the log. Guarded by `changing`.
-    private @Nullable OpenSegment unsynced;
 
     /// Work on the files.
     interface Work<T extends @Nullable Object> {
@@ -366,52 +364,8 @@ final class SnapshotJournal {
 
     /// Stores before-images durably in the last segment, and marks them as saved. Call it in [#exclusively].
     void append(List<JournalEntry> entries) throws IOException {
-        syncLogged();
+        loggedTail.sync();
         append(entries, false);
-    }
-
-    /// Stores changes durably in the log, adds their before-images to the last segment without a sync, and marks them as
-    /// saved. If it returns false, they still need [#append]. Call it in [#exclusively].
-    boolean appendLogged(List<RedoLog.Change> changes) throws IOException {
-        Chain now = chain();
-        if (now.links().isEmpty()
-                || !(now.links().getLast().segment() instanceof OpenSegment last)
-                || !last.isWritable()
-                || isFull(last.bytes(), last.runs())) {
-            return false;
-        }
-        try {
-            if (!last.equals(unsynced)) {
-                syncLogged();
-                last.reserve(RedoLog.SLOTS * (long) changes.getFirst().saved().bytes());
-            }
-            if (!log.append(changes)) {
-                return false;
-            }
-            last.appendLogged(changes.stream().map(RedoLog.Change::saved).toList());
-        } catch (BlockException _) {
-            return false;
-        }
-        unsynced = last;
-        changes.forEach(it -> mark(now.saved(), it.key(), it.key() + 1));
-        return true;
-    }
-
-    /// Makes the logged before-images durable in their segment, or marks it as damaged. Call it in [#exclusively].
-    void syncLogged() throws IOException {
-        OpenSegment segment = unsynced;
-        if (segment != null && chain().files().contains(segment)) {
-            try {
-                segment.syncLogged(log);
-            } catch (IOException e) {
-                if (e instanceof BlockException cause && cause.kind() == Kind.NO_SPACE) {
-                    throw e;
-                }
-                BlockException damage = segment.markDamaged("the drive cannot write at its end");
-                LOG.warn("{}: in its snapshots, {}", description, damage.getMessage());
-            }
-        }
-        unsynced = null;
     }
 
     /// @param isRetry whether the last segment has just failed a write
@@ -442,8 +396,7 @@ final class SnapshotJournal {
             append(entries, true);
             if (mayBeBadSector && chain().files().contains(last)) {
                 // The drive works, but this file could not be sealed.
-                BlockException damage = last.markDamaged("the drive cannot write at its end");
-                LOG.warn("{}: in its snapshots, {}", description, damage.getMessage());
+                markUnwritable(last);
                 inspect();
             }
             return;
@@ -451,6 +404,11 @@ final class SnapshotJournal {
         for (JournalEntry entry : entries) {
             mark(now.saved(), entry.number(), entry.number() + entry.count());
         }
+    }
+
+    void markUnwritable(OpenSegment segment) {
+        BlockException damage = segment.markDamaged("the drive cannot write at its end");
+        LOG.warn("{}: in its snapshots, {}", description, damage.getMessage());
     }
 
     /// Seals open segments in memory; the next store records that. One that cannot be sealed stays readable, and is
@@ -464,7 +422,7 @@ final class SnapshotJournal {
         for (Link link : links.subList(0, Math.max(0, links.size() - (includesLast ? 0 : 1)))) {
             if (link.segment() instanceof OpenSegment open) {
                 try {
-                    syncLogged();
+                    loggedTail.sync();
                     SealedSegment sealed = open.seal(true);
                     chain.updateAndGet(
                             it -> it.mapLinks(each -> each.number() == link.number() ? each.with(sealed) : each));

@@ -350,14 +350,20 @@ class FirstWritesTest {
                 volume.commit(offset, data);
                 device.makeDurable(id);
             }
-            case 6 -> device.delete(device.list().isEmpty() ? id : device.list().getLast().id());
+            case 6 ->
+                device.delete(
+                        device.list().isEmpty() ? id : device.list().getLast().id());
             default -> {
                 volume.commit(offset, data);
                 durable = length;
             }
         }
         return new Version(
-                began, volume.directory.tick(), ByteBuffer.wrap(SnapshotHistory.read(device)), offset, offset + durable);
+                began,
+                volume.directory.tick(),
+                ByteBuffer.wrap(SnapshotHistory.read(device)),
+                offset,
+                offset + durable);
     }
 
     private RecordedDirectory recover(

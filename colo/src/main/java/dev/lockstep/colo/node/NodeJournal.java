@@ -212,7 +212,8 @@ final class NodeJournal implements AutoCloseable {
                 });
     }
 
-    /// Lets the checksums keep damage out of the snapshots, after replaying the redo log. Call it before the first request.
+    /// Lets the checksums keep damage out of the snapshots, after replaying the redo log. Call it before the first
+    /// request.
     void start(NodeChecksums checksums, SnapshotDevice.SharedCheck check) throws BlockException {
         if (device != null) {
             device.replayLog();

@@ -332,7 +332,8 @@ final class WatchedDisk {
                 child.flush();
             };
             Call call = new Call(
-                    operation, range.write() ? () -> DurableWrite.run(range.offset(), range.length(), both::run) : both);
+                    operation,
+                    range.write() ? () -> DurableWrite.run(range.offset(), range.length(), both::run) : both);
             if (DedicatedThread.isCurrent() && !hasSuccessor) {
                 // A secondary's request is never abandoned.
                 call.run();

@@ -66,7 +66,9 @@ final class Scenario implements Redundancy.Judge, Closeable {
     Scenario(Cell cell, Path directory, ArbiterOptions arbiter) {
         this.cell = cell;
         random = Seeds.scrambled(Seeds.get() * 31 + cell.toString().hashCode());
-        disk = cell.kind().isQuorum() ? new Quorum(cell, directory, this) : new Nodes(cell, directory, this, arbiter).withRedoLog();
+        disk = cell.kind().isQuorum()
+                ? new Quorum(cell, directory, this)
+                : new Nodes(cell, directory, this, arbiter).withRedoLog();
         injury = new Injury(cell, disk, random);
     }
 
