@@ -7,14 +7,19 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.WriteBatch;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.journal.JournalEntry.Kind;
+import dev.lockstep.block.journal.RedoLog.Change;
+import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.jspecify.annotations.Nullable;
 
 /// Makes the before-images of a range durable in the journal. Thread-safe.
@@ -34,6 +39,13 @@ final class BeforeImageSaver {
     /// The most steps that share a sync, which bounds the size of a segment.
     private static final int BATCH_STEPS_MAX = 64;
 
+    /// A [WriteBatch] waits for a sync while `firstWrites` is above half of this.
+    private static final int SCORE_MAX = 32;
+
+    /// Rises by 1 with each first write of a [WriteBatch], and falls by 1 with each other write. Where those are the
+    /// majority, they must not wait for the journal.
+    private final AtomicInteger firstWrites = new AtomicInteger();
+
     private final BlockDevice image;
     private final SnapshotJournal journal;
     private final SpaceGuard space;
@@ -48,13 +60,19 @@ final class BeforeImageSaver {
     /// Entries that wait for a sync. The flusher's lock publishes the outcome.
     private static final class Step {
         final List<JournalEntry> entries;
+
+        /// What the log is to receive in place of the entries, or nothing.
+        final List<Change> changes;
+
         boolean isDurable;
+        boolean isLogged;
 
         @Nullable
         BlockException failure;
 
-        Step(List<JournalEntry> entries) {
+        Step(List<JournalEntry> entries, List<Change> changes) {
             this.entries = entries;
+            this.changes = changes;
         }
     }
 
@@ -90,6 +108,95 @@ final class BeforeImageSaver {
                 boolean _ = saveStep(at, end, false, false);
             }
             at = end;
+        }
+    }
+
+    /// Defers a small first write, or saves the ranges of all deferred ones. A range may remain unsaved.
+    void saveInBatch(WriteBatch batch, long offset, int length) throws BlockException {
+        if (batch.isRepeating()) {
+            saveCached(batch.takeDeferred());
+        } else if (isSaved(offset, length)) {
+            firstWrites.updateAndGet(score -> Math.max(0, score - 1));
+        } else if (firstWrites.updateAndGet(score -> Math.min(SCORE_MAX, score + 1)) > SCORE_MAX / 2
+                && length <= SMALL_WRITE_BYTES
+                && aheadBytes(journal.chain().saved(), offset, length) == 0) {
+            batch.defer(offset, length);
+        }
+    }
+
+    /// Saves with one sync those ranges whose data is cached and not locked. Holes and failed reads are left to
+    /// [#save].
+    private void saveCached(List<Extent> ranges) throws BlockException {
+        List<RangeLock.Hold> holds = new ArrayList<>();
+        try {
+            List<JournalEntry> entries = new ArrayList<>();
+            long total = 0;
+            for (Extent range : ranges) {
+                long from = range.offset() / CLUSTER_BYTES;
+                long to = Math.ceilDiv(range.end(), CLUSTER_BYTES);
+                total += to - from;
+                RangeLock.Hold hold = total > STEP_CLUSTERS ? null : clusters.tryExclusive(from, to - from);
+                if (hold != null) {
+                    holds.add(hold);
+                    entries.addAll(readCached(from, to));
+                }
+            }
+            store(entries);
+        } catch (BlockException e) {
+            // Some of the writes may still fit.
+            if (e.kind() != BlockException.Kind.NO_SPACE) {
+                throw e;
+            }
+        } finally {
+            holds.forEach(RangeLock.Hold::close);
+        }
+    }
+
+    private List<JournalEntry> readCached(long from, long to) {
+        ClusterBitmap saved = journal.chain().saved();
+        if (to > Math.min(saved.size(), image.size() / CLUSTER_BYTES) || !saved.noneSet(from, to)) {
+            return List.of();
+        }
+        ByteBuffer old = ByteBuffer.allocate((int) (to - from) * CLUSTER_BYTES);
+        try {
+            shared.check(from * CLUSTER_BYTES, old.limit());
+            return readNow(from * CLUSTER_BYTES, old.duplicate()) && !Zeroes.fill(old)
+                    ? OpenSegment.entries(from, old)
+                    : List.of();
+        } catch (BlockException _) {
+            return List.of();
+        }
+    }
+
+    /// Saves whole clusters together with their new data, and returns whether the [RedoLog] has them. Otherwise they
+    /// may still need [#save].
+    ///
+    /// @param data begins at index 0, and has at most 64 KiB
+    boolean saveAndLog(long offset, ByteBuffer data) throws BlockException {
+        long from = offset / CLUSTER_BYTES;
+        int count = data.limit() / CLUSTER_BYTES;
+        try (var _ = clusters.exclusive(from, count)) {
+            ClusterBitmap saved = journal.chain().saved();
+            if (from + count > saved.size()
+                    || !saved.noneSet(from, from + count)
+                    || journal.log.overlaps(offset, data.limit())) {
+                return false;
+            }
+            List<JournalEntry> entries = new ArrayList<>();
+            read(from, count, entries);
+            ByteBuffer old = entries.getFirst().data();
+            // A replay into a hole would need space, and a lost cluster has no old data.
+            if (entries.stream().allMatch(BeforeImageSaver::isZeroes)) {
+                return false;
+            }
+            List<Change> changes = new ArrayList<>();
+            for (int at = 0; old.remaining() == data.limit() && at < data.limit(); at += CLUSTER_BYTES) {
+                changes.add(new Change(
+                        from + at / CLUSTER_BYTES, old.slice(at, CLUSTER_BYTES), data.slice(at, CLUSTER_BYTES)));
+            }
+            Step step = new Step(entries, changes);
+            store(step);
+            return step.isLogged;
         }
     }
 
@@ -229,17 +336,19 @@ final class BeforeImageSaver {
     }
 
     private void store(List<JournalEntry> entries) throws BlockException {
-        if (entries.isEmpty()) {
-            return;
+        if (!entries.isEmpty()) {
+            store(new Step(entries, List.of()));
         }
+    }
+
+    private void store(Step step) throws BlockException {
         long dataBytes = 0;
-        for (JournalEntry entry : entries) {
+        for (JournalEntry entry : step.entries) {
             dataBytes += entry.data().remaining();
         }
         if (dataBytes > 0) {
             space.admit(dataBytes);
         }
-        Step step = new Step(entries);
         waiting.add(step);
         while (!step.isDurable) {
             commits.flush();
@@ -251,15 +360,13 @@ final class BeforeImageSaver {
 
     private @Nullable Void commit() {
         List<Step> batch = new ArrayList<>();
-        List<JournalEntry> entries = new ArrayList<>();
         for (Step step; batch.size() < BATCH_STEPS_MAX && (step = waiting.poll()) != null; ) {
             batch.add(step);
-            entries.addAll(step.entries);
         }
         BlockException failure = null;
         try {
             if (!batch.isEmpty()) {
-                journal.exclusively(() -> journal.append(entries));
+                journal.exclusively(() -> append(batch));
             }
         } catch (BlockException e) {
             failure = e;
@@ -271,5 +378,21 @@ final class BeforeImageSaver {
             step.isDurable = failure == null;
         }
         return null;
+    }
+
+    private void append(List<Step> batch) throws IOException {
+        List<JournalEntry> entries = new ArrayList<>();
+        List<Change> changes = new ArrayList<>();
+        boolean suitsLog = true;
+        for (Step step : batch) {
+            entries.addAll(step.entries);
+            changes.addAll(step.changes);
+            suitsLog &= !step.changes.isEmpty();
+        }
+        if (suitsLog && journal.loggedTail.append(changes)) {
+            batch.forEach(step -> step.isLogged = true);
+        } else {
+            journal.append(entries);
+        }
     }
 }

@@ -44,6 +44,8 @@ final class SnapshotJournal {
     private final long segmentBytes;
     private final Runnable onDamage;
     final SegmentList list;
+    final RedoLog log;
+    final LoggedTail loggedTail = new LoggedTail(this);
     private final AtomicReference<Chain> chain = new AtomicReference<>(Chain.EMPTY);
     private final Semaphore changing = new Semaphore(1, true);
 
@@ -74,10 +76,11 @@ final class SnapshotJournal {
         this.segmentBytes = segmentBytes;
         this.onDamage = onDamage;
         list = new SegmentList(directory);
+        log = new RedoLog(directory);
     }
 
-    /// Opens the stored chain, and notes the other segment files as [#leftovers].
-    void load(long listNumber) throws IOException {
+    /// Opens the stored chain, and notes the other segment files as [#leftovers]. Returns whether it has a list.
+    boolean load(long listNumber) throws IOException {
         List<String> names = directory.namesIfPresent();
         List<Span> files = names.stream()
                 .flatMap(name -> Stream.ofNullable(Span.parse(name)))
@@ -107,6 +110,7 @@ final class SnapshotJournal {
         trySeal(true);
         markLastEpoch();
         unmap(chain());
+        return links != null;
     }
 
     /// Ends the chain with an [UnreadableSegment#doubt]. Call it in [#exclusively].
@@ -360,6 +364,7 @@ final class SnapshotJournal {
 
     /// Stores before-images durably in the last segment, and marks them as saved. Call it in [#exclusively].
     void append(List<JournalEntry> entries) throws IOException {
+        loggedTail.sync();
         append(entries, false);
     }
 
@@ -391,8 +396,7 @@ final class SnapshotJournal {
             append(entries, true);
             if (mayBeBadSector && chain().files().contains(last)) {
                 // The drive works, but this file could not be sealed.
-                BlockException damage = last.markDamaged("the drive cannot write at its end");
-                LOG.warn("{}: in its snapshots, {}", description, damage.getMessage());
+                markUnwritable(last);
                 inspect();
             }
             return;
@@ -400,6 +404,11 @@ final class SnapshotJournal {
         for (JournalEntry entry : entries) {
             mark(now.saved(), entry.number(), entry.number() + entry.count());
         }
+    }
+
+    void markUnwritable(OpenSegment segment) {
+        BlockException damage = segment.markDamaged("the drive cannot write at its end");
+        LOG.warn("{}: in its snapshots, {}", description, damage.getMessage());
     }
 
     /// Seals open segments in memory; the next store records that. One that cannot be sealed stays readable, and is
@@ -413,6 +422,7 @@ final class SnapshotJournal {
         for (Link link : links.subList(0, Math.max(0, links.size() - (includesLast ? 0 : 1)))) {
             if (link.segment() instanceof OpenSegment open) {
                 try {
+                    loggedTail.sync();
                     SealedSegment sealed = open.seal(true);
                     chain.updateAndGet(
                             it -> it.mapLinks(each -> each.number() == link.number() ? each.with(sealed) : each));
@@ -468,6 +478,7 @@ final class SnapshotJournal {
         }
         exclusively(() -> {
             isClosed = true;
+            log.close();
             trySeal(true);
             unmap(chain());
             for (Segment segment : chain().files()) {

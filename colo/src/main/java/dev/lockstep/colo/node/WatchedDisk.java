@@ -17,6 +17,7 @@ import dev.lockstep.block.file.PageCache;
 import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Startable;
+import dev.lockstep.block.journal.DurableWrite;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.primary.IoGuard;
 import dev.lockstep.unix.LoopThreads;
@@ -328,15 +329,14 @@ final class WatchedDisk {
         /// Starts I/O that a flush follows.
         private Call startSyncing(Failure range, Io io) {
             IoWatchdog.Operation operation = watchdog.begin(name, range);
-            return start(
-                    operation,
-                    syncing,
-                    () -> TruncationGuard.asOneRequest(() -> {
-                        io.run();
-                        operation.beginFlush();
-                        child.flush();
-                        return null;
-                    }));
+            Io both = () -> TruncationGuard.asOneRequest(() -> {
+                io.run();
+                operation.beginFlush();
+                child.flush();
+                return null;
+            });
+            Io durableWrite = () -> DurableWrite.run(range.offset(), range.length(), both::run);
+            return start(operation, syncing, range.write() ? durableWrite : both);
         }
 
         @Override
