@@ -3,6 +3,7 @@ package dev.lockstep.block.file;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DurableWrite;
 import java.io.IOException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
@@ -25,13 +26,10 @@ public final class TruncationGuard {
     private static final ScopedValue<Boolean> GUARDS_ON_OPEN = ScopedValue.newInstance();
     private static final long NOT_TRUNCATED = Long.MAX_VALUE;
 
-    /// Identifies the request within [#asOneRequest].
-    private static final ScopedValue<Object> REQUEST = ScopedValue.newInstance();
-
     /// A completed write.
     ///
-    /// @param request null outside [#asOneRequest]
-    private record Write(long end, @Nullable Object request) {}
+    /// @param request null unless the write is durable
+    private record Write(long end, @Nullable DurableWrite request) {}
 
     private final BlockDevice device;
     private final OpenFile file;
@@ -58,12 +56,6 @@ public final class TruncationGuard {
     /// Runs code that opens an image, and guards each regular file that it opens on this thread.
     public static <T, X extends IOException> T guardingOnOpen(ScopedValue.CallableOp<T, X> opening) throws X {
         return ScopedValue.where(GUARDS_ON_OPEN, true).call(opening);
-    }
-
-    /// Runs a write and the flush that makes it durable. The measurement before the write serves both, because it finds
-    /// every truncation that has preceded the request.
-    public static void asOneRequest(IoCall<@Nullable Void> request) throws BlockException {
-        ScopedValue.where(REQUEST, new Object()).<@Nullable Void, BlockException>call(request::run);
     }
 
     boolean isEnabled() {
@@ -112,14 +104,11 @@ public final class TruncationGuard {
         if (!enabled) {
             return true;
         }
-        boolean isDeferred = end != UNKNOWN_END && unmeasured.compareAndSet(null, new Write(end, request()));
+        boolean isDeferred =
+                end != UNKNOWN_END && unmeasured.compareAndSet(null, new Write(end, DurableWrite.current()));
         boolean intact = isDeferred ? intactBytes.get() == NOT_TRUNCATED : isIntact();
         changesInFlight.decrementAndGet();
         return intact;
-    }
-
-    private static @Nullable Object request() {
-        return REQUEST.isBound() ? REQUEST.get() : null;
     }
 
     /// Makes a change between [#beginChange] and [#endChange].
@@ -157,10 +146,11 @@ public final class TruncationGuard {
         }
     }
 
-    /// Checks the file for a flush, unless a write of the same request has done so.
+    /// Checks the file for a flush, unless a write of the same request has done so. That has found every truncation
+    /// which preceded the request.
     void checkFlush() throws BlockException {
         Write last = unmeasured.get();
-        boolean isChecked = last != null && last.request != null && last.request.equals(request());
+        boolean isChecked = last != null && last.request != null && last.request.equals(DurableWrite.current());
         if (!isChecked || intactBytes.get() != NOT_TRUNCATED) {
             check();
         }

@@ -5,6 +5,7 @@ import static dev.lockstep.block.journal.SavedRun.CLUSTER_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
+import dev.lockstep.block.DurableWrite;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.PagePipe;
 import dev.lockstep.block.WriteBatch;
@@ -121,7 +122,7 @@ public final class SnapshotDevice extends FilterDevice {
         if (!saver.isSaved(offset, source.remaining()) && !isRepair(offset, source.remaining())) {
             DurableWrite durable = DurableWrite.current();
             if (durable != null && durable.hasRange(offset, source.remaining()) && logged.write(offset, source)) {
-                durable.isLogged = true;
+                durable.markLogged();
                 return;
             }
             saver.save(offset, source.remaining(), false);
@@ -135,7 +136,7 @@ public final class SnapshotDevice extends FilterDevice {
         DurableWrite durable = DurableWrite.current();
         if (durable == null) {
             logged.flush();
-        } else if (!durable.isLogged) {
+        } else if (!durable.isLogged()) {
             logged.flushImage();
         }
     }

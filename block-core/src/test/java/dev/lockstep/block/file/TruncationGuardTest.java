@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DurableWrite;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import java.io.IOException;
@@ -79,16 +80,12 @@ class TruncationGuardTest {
     @Test
     void a_truncation_after_a_durable_write_fails_the_next_flush_and_leaves_the_rest_readable() throws IOException {
         try (FileDevice file = create()) {
-            TruncationGuard.asOneRequest(() -> {
+            DurableWrite.run(LAST, 4096, () -> {
                 file.write(LAST, page(), WriteFlag.NONE);
                 file.flush();
-                return null;
             });
             setLength(KEPT);
-            assertCorrupt(() -> TruncationGuard.asOneRequest(() -> {
-                file.flush();
-                return null;
-            }));
+            assertCorrupt(() -> DurableWrite.run(0, 0, file::flush));
             file.read(0, page());
         }
     }

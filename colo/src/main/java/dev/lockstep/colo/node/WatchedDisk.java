@@ -7,18 +7,17 @@ import dev.lockstep.block.BufferPool;
 import dev.lockstep.block.Capabilities;
 import dev.lockstep.block.Capabilities.Support;
 import dev.lockstep.block.DedicatedThread;
+import dev.lockstep.block.DurableWrite;
 import dev.lockstep.block.Extent;
 import dev.lockstep.block.Pending;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.file.Flusher;
-import dev.lockstep.block.file.IoPool;
 import dev.lockstep.block.file.PageCache;
-import dev.lockstep.block.file.TruncationGuard;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Startable;
-import dev.lockstep.block.journal.DurableWrite;
 import dev.lockstep.colo.machine.Event;
+import dev.lockstep.colo.node.DiskCalls.Call;
 import dev.lockstep.colo.primary.IoGuard;
 import dev.lockstep.unix.LoopThreads;
 import java.nio.ByteBuffer;
@@ -26,11 +25,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Executor;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
@@ -181,17 +176,7 @@ final class WatchedDisk {
     /// The disk as one [DataPath] uses it, and the guard for that path's other I/O.
     final class Device extends FilterDevice implements Startable, IoGuard {
         private final String name = description();
-        private final Set<Thread> waiters = ConcurrentHashMap.newKeySet();
-
-        private final DiskWriter writer = new DiskWriter();
-
-        /// Limits the flushes and durable writes that have a platform thread.
-        private final Semaphore syncThreads = new Semaphore(8);
-
-        /// Runs I/O that syncs. A virtual thread would pass the sync on, which costs two more wake-ups.
-        private final Executor syncing = call -> IoPool.start(syncThreads, call);
-
-        private volatile boolean abandoned;
+        private final DiskCalls calls = new DiskCalls(name, () -> hasSuccessor, this::failed);
 
         private Device(BlockDevice disk) {
             super(disk);
@@ -214,15 +199,14 @@ final class WatchedDisk {
 
         /// Fails the requests that wait for the disk, and all later ones.
         void abandon() {
-            abandoned = true;
-            waiters.forEach(LockSupport::unpark);
+            calls.abandon();
         }
 
         /// Requests run on virtual threads or on those of an event loop. The node's own work is not abandoned.
         @Override
         public void run(String subject, Io io) throws BlockException {
             if (Thread.currentThread().isVirtual() || LoopThreads.isCurrent()) {
-                start(watchFile(subject), syncing, io).join(true);
+                calls.startSyncing(watchFile(subject), io).join(true);
                 return;
             }
             try (var _ = watchFile(subject)) {
@@ -286,9 +270,13 @@ final class WatchedDisk {
             if (flags.contains(WriteFlag.FUA)) {
                 return startSyncing(range, blocking);
             }
-            CachedWrite write = new CachedWrite(watchdog.begin(name, range), view, blocking);
-            writer.start(write);
-            return write;
+            return calls.startCached(watchdog.begin(name, range), blocking, () -> {
+                boolean written = DedicatedThread.writeCached(child, offset, view);
+                if (written) {
+                    wroteCached(range);
+                }
+                return written;
+            });
         }
 
         private void wroteCached(Failure range) {
@@ -329,14 +317,13 @@ final class WatchedDisk {
         /// Starts I/O that a flush follows.
         private Call startSyncing(Failure range, Io io) {
             IoWatchdog.Operation operation = watchdog.begin(name, range);
-            Io both = () -> TruncationGuard.asOneRequest(() -> {
+            Io both = () -> {
                 io.run();
                 operation.beginFlush();
                 child.flush();
-                return null;
-            });
+            };
             Io durableWrite = () -> DurableWrite.run(range.offset(), range.length(), both::run);
-            return start(operation, syncing, range.write() ? durableWrite : both);
+            return calls.startSyncing(operation, range.write() ? durableWrite : both);
         }
 
         @Override
@@ -355,7 +342,7 @@ final class WatchedDisk {
         public boolean readNow(long offset, ByteBuffer target) {
             int position = target.position();
             try (var _ = watchdog.begin(name, new Failure(offset, target.remaining(), false))) {
-                return !abandoned && child.readNow(offset, target);
+                return !calls.isAbandoned() && child.readNow(offset, target);
             } catch (BlockException _) {
                 // The blocking read reports the failure, on a thread that can wait for a role change.
                 target.position(position);
@@ -365,7 +352,7 @@ final class WatchedDisk {
 
         @Override
         public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
-            if (hasSuccessor || abandoned || (sharesEventLoops && !DedicatedThread.isCurrent())) {
+            if (hasSuccessor || calls.isAbandoned() || (sharesEventLoops && !DedicatedThread.isCurrent())) {
                 return false;
             }
             Failure range = new Failure(offset, source.remaining(), true);
@@ -382,137 +369,14 @@ final class WatchedDisk {
         }
 
         private Call start(Failure range, Io io) {
-            return start(watchdog.begin(name, range), Thread::startVirtualThread, io);
-        }
-
-        /// Starts I/O on another thread, unless the caller is a secondary's, whose requests are never abandoned.
-        private Call start(IoWatchdog.Operation operation, Executor other, Io io) {
-            Call call = new Call(operation, io);
-            if (DedicatedThread.isCurrent() && !hasSuccessor) {
-                call.run();
-            } else {
-                other.execute(call);
-            }
-            return call;
+            return calls.start(watchdog.begin(name, range), io);
         }
 
         private void failed(Failure range, BlockException error) {
             boolean losesWrites = range.length() == 0 || Flusher.isPermanent(error);
             boolean isFull = mayBeFull && error.kind() == Kind.NO_SPACE && range.write() && !losesWrites;
-            if (!abandoned && isFault(error) && !isFull && !reportDamage(error)) {
+            if (!calls.isAbandoned() && isFault(error) && !isFull && !reportDamage(error)) {
                 report(range, error.getMessage(), losesWrites);
-            }
-        }
-
-        private BlockException gone() {
-            return new BlockException(Kind.GONE, "%s: this node no longer serves the disk".formatted(name));
-        }
-
-        /// A write that the [DiskWriter] executes if the disk can cache it.
-        private final class CachedWrite extends Call implements DiskWriter.Write {
-            private final ByteBuffer source;
-
-            CachedWrite(IoWatchdog.Operation operation, ByteBuffer source, Io blocking) {
-                super(operation, blocking);
-                this.source = source;
-            }
-
-            @Override
-            public boolean runCached() {
-                try {
-                    if (abandoned
-                            || !DedicatedThread.writeCached(
-                                    child, operation.range().offset(), source)) {
-                        return false;
-                    }
-                    wroteCached(operation.range());
-                    complete(null);
-                } catch (BlockException | RuntimeException | Error e) {
-                    complete(e);
-                }
-                return true;
-            }
-        }
-
-        /// Blocking I/O on another thread. One thread at a time waits for it.
-        private class Call implements Runnable, Pending {
-            final IoWatchdog.Operation operation;
-            private final Io io;
-            private volatile @Nullable Thread waiter;
-            private volatile boolean done;
-
-            /// Written before `done`.
-            private @Nullable Throwable failure;
-
-            Call(IoWatchdog.Operation operation, Io io) {
-                this.operation = operation;
-                this.io = io;
-            }
-
-            @Override
-            public void run() {
-                try {
-                    if (abandoned) {
-                        throw gone();
-                    }
-                    io.run();
-                    complete(null);
-                } catch (BlockException | RuntimeException | Error e) {
-                    complete(e);
-                }
-            }
-
-            void complete(@Nullable Throwable outcome) {
-                operation.close();
-                failure = outcome;
-                done = true;
-                LockSupport.unpark(waiter);
-            }
-
-            /// Waits for a request to the disk, and reports its failure.
-            @Override
-            public void await() throws BlockException {
-                try {
-                    join(true);
-                } catch (BlockException e) {
-                    failed(operation.range(), e);
-                    throw e;
-                }
-            }
-
-            /// Waits for the I/O, and throws its failure.
-            void join(boolean abandonable) throws BlockException {
-                if (!done) {
-                    park(abandonable);
-                }
-                switch (failure) {
-                    case null -> {}
-                    case BlockException e -> throw e;
-                    case RuntimeException e -> throw e;
-                    default -> throw (Error) failure;
-                }
-            }
-
-            private void park(boolean abandonable) throws BlockException {
-                Thread current = Thread.currentThread();
-                boolean interrupted = false;
-                waiter = current;
-                waiters.add(current);
-                try {
-                    while (!done) {
-                        if (abandoned && abandonable) {
-                            operation.abandon();
-                            throw gone();
-                        }
-                        LockSupport.park(this);
-                        interrupted |= Thread.interrupted();
-                    }
-                } finally {
-                    waiters.remove(current);
-                    if (interrupted) {
-                        current.interrupt();
-                    }
-                }
             }
         }
     }

@@ -1,12 +1,12 @@
-package dev.lockstep.block.journal;
+package dev.lockstep.block;
 
-import dev.lockstep.block.BlockException;
 import org.jspecify.annotations.Nullable;
 
 /// A write with FUA that one thread executes as a write and a flush, in order to distinguish their failures.
 ///
-/// That flush need not cover other writes, so a [SnapshotDevice] omits it if its redo log has the write. No device
-/// between the caller and that filter may share the flush with another request.
+/// That flush need not cover other writes, so a snapshot filter omits it if its redo log has the write. No device
+/// between the caller and that filter may share the flush with another request. A file checks its length only once for
+/// both steps.
 ///
 /// @hidden
 public final class DurableWrite {
@@ -16,7 +16,7 @@ public final class DurableWrite {
     private final long length;
 
     /// Whether the write is already durable.
-    boolean isLogged;
+    private boolean isLogged;
 
     /// The write and its flush.
     @FunctionalInterface
@@ -38,12 +38,21 @@ public final class DurableWrite {
     }
 
     /// Returns the write that the calling thread executes, or null.
-    static @Nullable DurableWrite current() {
+    public static @Nullable DurableWrite current() {
         return CURRENT.isBound() ? CURRENT.get() : null;
     }
 
+    /// Records that a log has made the write durable.
+    public void markLogged() {
+        isLogged = true;
+    }
+
+    public boolean isLogged() {
+        return isLogged;
+    }
+
     /// Whether a request is the whole write, and not a piece of it.
-    boolean hasRange(long offset, long length) {
+    public boolean hasRange(long offset, long length) {
         return this.offset == offset && this.length == length;
     }
 }
