@@ -133,6 +133,33 @@ final class NodeHostIT {
     }
 
     @Test
+    void the_wait_for_the_read_lease_begins_when_a_replica_has_ended() throws Exception {
+        heartbeatTimeout = Duration.ofSeconds(3);
+        NodeHost host = hosts.getFirst();
+        ReplicaNode first = startReplica(host, "vm1", members(1), UnaryOperator.identity());
+        first.failover(FailoverTo.LATEST, false);
+        host.stopReplica("vm1");
+        long stopped = System.nanoTime();
+        until(() -> since(stopped).compareTo(heartbeatTimeout) > 0);
+
+        assertTrue(timeRestart(host).compareTo(heartbeatTimeout) < 0, "the lease expired while no replica ran");
+        assertTrue(timeRestart(host).compareTo(heartbeatTimeout) > 0, "the age of the host does not count");
+    }
+
+    /// Stops the only replica of `vm1` if it runs, starts it, and returns the time until it is the primary.
+    private Duration timeRestart(NodeHost host) throws Exception {
+        long begin = System.nanoTime();
+        host.stopReplica("vm1");
+        ReplicaNode node = startReplica(host, "vm1", members(1), UnaryOperator.identity());
+        until(() -> node.status().role() == Role.PRIMARY);
+        return since(begin);
+    }
+
+    private static Duration since(long nanos) {
+        return Duration.ofNanos(System.nanoTime() - nanos);
+    }
+
+    @Test
     void threads_do_not_grow_with_the_volumes() throws Exception {
         create("vm0", 0, UnaryOperator.identity());
         create("vm1", 0, UnaryOperator.identity());
@@ -261,7 +288,9 @@ final class NodeHostIT {
             throws IOException, InterruptedException {
         Path image = directory.resolve("%s-%s.raw".formatted(host.member().name(), volume));
         try (RandomAccessFile file = new RandomAccessFile(image.toFile(), "rw")) {
-            file.setLength(DISK_BYTES);
+            if (file.length() == 0) {
+                file.setLength(DISK_BYTES);
+            }
         }
         return host.startReplica(host.replicaOptions(volume, Disks.lone(image, "raw"), members)
                 .heartbeatTimeout(heartbeatTimeout)

@@ -27,7 +27,7 @@ import java.util.stream.Collectors;
 ///
 /// @hidden
 public final class StartQueue {
-    /// A replica spends the first seconds of its turn idle, because an election follows the heartbeat time-out.
+    /// A replica spends most of its turn waiting for the other members, for etcd and for its disk.
     private static final int TURNS_PER_PROCESSOR = 24;
 
     /// After this time a replica no longer counts, which limits the delay by unavailable volumes and long resyncs.

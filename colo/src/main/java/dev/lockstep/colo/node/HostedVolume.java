@@ -11,6 +11,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Semaphore;
+import java.util.function.LongFunction;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -33,6 +34,10 @@ final class HostedVolume {
 
     /// Guarded by `changing`.
     private boolean closed;
+
+    /// No replica has confirmed a heartbeat since this time, while `replica` is null. An earlier process has not either,
+    /// because this one holds the member's addresses. Guarded by `changing`.
+    private long downSinceNanos = System.nanoTime();
 
     HostedVolume(String name, HostVolume volume) {
         this.name = name;
@@ -64,13 +69,15 @@ final class HostedVolume {
         return node == null ? attachment : node.monitor().server();
     }
 
-    ReplicaNode start(NodeOptions options, NodeHost.Hosting hosting) throws IOException, InterruptedException {
+    /// @param hostings receives for how many nanoseconds no replica has run
+    ReplicaNode start(NodeOptions options, LongFunction<NodeHost.Hosting> hostings) throws IOException, InterruptedException {
         changing.acquire();
         try {
             if (closed || replica != null) {
                 throw new IOException("cannot start a replica of '%s': %s"
                         .formatted(name, closed ? "the volume has been detached" : "this host already runs one"));
             }
+            NodeHost.Hosting hosting = hostings.apply(System.nanoTime() - downSinceNanos);
             try {
                 ReplicaNode node = onPlatformThread(() -> ReplicaNode.start(options, hosting, starting -> {
                     replica = starting;
@@ -84,7 +91,7 @@ final class HostedVolume {
                 Thread.ofVirtual().name("colo-replica-" + name).start(() -> closeAtEnd(node));
                 return node;
             } catch (IOException | RuntimeException e) {
-                replica = null;
+                forgetReplica();
                 throw e;
             }
         } finally {
@@ -135,16 +142,22 @@ final class HostedVolume {
 
     private void closeReplica(Ending ending) throws IOException {
         ReplicaNode node = replica;
-        try {
-            if (node != null) {
-                boolean _ = onPlatformThread(() -> {
-                    ending.end(node);
-                    return true;
-                });
-            }
-        } finally {
-            replica = null;
+        if (node == null) {
+            return;
         }
+        try {
+            boolean _ = onPlatformThread(() -> {
+                ending.end(node);
+                return true;
+            });
+        } finally {
+            forgetReplica();
+        }
+    }
+
+    private void forgetReplica() {
+        replica = null;
+        downSinceNanos = System.nanoTime();
     }
 
     /// Opens or closes files, and waits without reacting to interrupts. On a hung disk, a virtual thread would pin one

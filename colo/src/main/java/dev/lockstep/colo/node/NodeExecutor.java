@@ -123,7 +123,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         path = new DataPath(options, image(), checksums, host, watch, this::resyncRate, rebuildLimit, backfillRate);
         resources.add(this);
         checksums.start();
-        Step first = firstStep();
+        Step first = firstStep(hosting == null ? 0 : hosting.downNanos());
         if (first.node().membership().isEmpty() || stateFile.diskIdentity() == DiskIdentity.CHANGED) {
             journal.distrustImage(stateFile.isDamaged());
         }
@@ -140,7 +140,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         return journal.device().isPresent() ? journal.disk() : checksums.disk();
     }
 
-    private Step firstStep() throws IOException {
+    private Step firstStep(long downNanos) throws IOException {
         if (stateFile.enrolment().isPresent()) {
             MemberRules.check(options, stateFile.enrolment().get());
         }
@@ -172,7 +172,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             throw new IOException(reason);
         }
         StepInput input = new StepInput(System.nanoTime(), Actor.nonce());
-        return Machine.start(decision, options.settings, stored, options.sync, options.force, Actor.nonce(), input);
+        return Machine.start(decision, options.settings, stored, options.sync, options.force, Actor.nonce(), input, downNanos);
     }
 
     /// Puts the path into service for a state. A primary's guest is held until the machine opens it.

@@ -71,12 +71,15 @@ public final class NodeHost implements Nodes {
     }
 
     /// What a replica uses instead of listeners of its own.
+    ///
+    /// @param downNanos for how long the host has served the volume without running its replica
     record Hosting(
             HostVolume volume,
             SharedServer peers,
             ThrottleGroup rebuilds,
             BackfillRate backfill,
-            PromotionListener promotions) {}
+            PromotionListener promotions,
+            long downNanos) {}
 
     /// Receives the promotions of a host's replicas, on the replica's thread. It must not block.
     ///
@@ -219,7 +222,7 @@ public final class NodeHost implements Nodes {
         }
         attach(replica.name, replica.members());
         HostedVolume entry = entry(replica.name, VolumeIdentity.NONE);
-        return entry.start(replica, new Hosting(entry.volume(), peers, rebuilds, backfill, promotions));
+        return entry.start(replica, downNanos -> new Hosting(entry.volume(), peers, rebuilds, backfill, promotions, downNanos));
     }
 
     @Override

@@ -103,7 +103,8 @@ final class SimulatedReplica implements MachineRunner {
         if (decision instanceof StartDecision.Refuse(String reason)) {
             throw new IOException(reason);
         }
-        first = Machine.start(decision, settings(setup), found, SyncMode.UNSPECIFIED, false, fabric.nonce(), input());
+        long downNanos = Time.nanos() - volume.downSinceNanos;
+        first = Machine.start(decision, settings(setup), found, SyncMode.UNSPECIFIED, false, fabric.nonce(), input(), downNanos);
         node = first.node();
         primary = node.membership().map(Membership::primary);
         peers = new PeerLinks(this);

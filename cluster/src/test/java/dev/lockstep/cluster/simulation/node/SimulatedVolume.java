@@ -62,6 +62,9 @@ final class SimulatedVolume implements ServedVolume, Exports {
     @Nullable
     SimulatedReplica replica;
 
+    /// When the volume was attached, or its last replica ended.
+    long downSinceNanos = Time.nanos();
+
     /// The size that new clients see; 0 before the first route or replica.
     long size;
 
@@ -144,6 +147,7 @@ final class SimulatedVolume implements ServedVolume, Exports {
     void replicaEnded(SimulatedReplica ended, Optional<String> reason) {
         addMembers(ended.node().memberList());
         replica = null;
+        downSinceNanos = Time.nanos();
         failure = stopping ? failure : reason;
         host.updateReplicas();
     }

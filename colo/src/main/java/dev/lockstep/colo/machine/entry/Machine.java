@@ -38,11 +38,7 @@ public final class Machine {
         return Stamps.mayBeTampered(stored);
     }
 
-    /// Chooses the protocol of a node, and returns its first step.
-    ///
-    /// @param decision the outcome of [StartDecision#decide], which is not a refusal
-    /// @param sync what `colo primary` was told about the two disks
-    /// @param incarnation a random number that identifies the process
+    /// Returns the first step of a node whose previous run may have ended just now.
     public static Step start(
             StartDecision decision,
             Settings settings,
@@ -51,11 +47,29 @@ public final class Machine {
             boolean force,
             Nonce incarnation,
             StepInput input) {
+        return start(decision, settings, stored, sync, force, incarnation, input, 0);
+    }
+
+    /// Chooses the protocol of a node, and returns its first step.
+    ///
+    /// @param decision the outcome of [StartDecision#decide], which is not a refusal
+    /// @param sync what `colo primary` was told about the two disks
+    /// @param incarnation a random number that identifies the process
+    /// @param downNanos for how long a member has certainly not been running
+    public static Step start(
+            StartDecision decision,
+            Settings settings,
+            StoredState stored,
+            SyncMode sync,
+            boolean force,
+            Nonce incarnation,
+            StepInput input,
+            long downNanos) {
         if (stored.enrolment().flatMap(Enrolment::membership).isPresent()
                 || settings.members().self().isPresent()) {
             MemberTransition t = new MemberTransition(
                     new MemberState(decision, settings, stored, incarnation, input.nanos()), input);
-            t.start(force);
+            t.start(force, downNanos);
             return t.end();
         }
         PairTransition t =
