@@ -211,8 +211,9 @@ final class X509Credentials implements TlsCredentials {
         }
     }
 
+    /// A PKCS12 store would derive a key from the empty password twice, which takes a new JVM up to half a second.
     private static KeyStore emptyStore() throws GeneralSecurityException, IOException {
-        KeyStore store = KeyStore.getInstance("PKCS12");
+        KeyStore store = KeyStore.getInstance("JKS");
         store.load(null, NO_PASSWORD);
         return store;
     }
