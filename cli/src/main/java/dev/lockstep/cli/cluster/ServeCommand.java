@@ -18,6 +18,7 @@ import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Callable;
@@ -173,6 +174,15 @@ final class ServeCommand implements Callable<Integer> {
         return command.config();
     }
 
+    /// A failover would wait for a time-out if this host used the member of the host that is lost.
+    private static ArbiterOptions withLocalMemberFirst(ArbiterOptions etcd, String address) {
+        List<Address> members = etcd.members().stream()
+                .sorted(Comparator.comparing(
+                        it -> !(it instanceof Address.Tcp tcp && tcp.host().equals(address))))
+                .toList();
+        return new ArbiterOptions(members, etcd.user(), etcd.password(), etcd.certificates(), etcd.fence());
+    }
+
     private HostConfig config() throws IOException {
         socketAccess.check(export instanceof Address.Unix);
         if (control instanceof Address.Tcp) {
@@ -184,9 +194,9 @@ final class ServeCommand implements Callable<Integer> {
         if (heartbeatTimeout.isZero()) {
             throw new UsageError("--heartbeat-timeout must be more than 0");
         }
-        ArbiterOptions arbiter = etcd.arbiter();
-        KeyFiles files = SystemServices.keyFiles(
-                keyFile, arbiter.certificates(), monitor instanceof Address.Tcp tcp ? tcp.host() : "");
+        String address = monitor instanceof Address.Tcp tcp ? tcp.host() : "";
+        ArbiterOptions arbiter = withLocalMemberFirst(etcd.arbiter(), address);
+        KeyFiles files = SystemServices.keyFiles(keyFile, arbiter.certificates(), address);
         HostKeys keys = new HostKeys(files, KeyHelper.installer(files));
         try {
             HostConfig config = new HostConfig(

@@ -7,6 +7,8 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Queue;
+import java.util.Set;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CountDownLatch;
@@ -99,7 +101,7 @@ public final class EtcdMirror implements EtcdClient.Mirror {
                         return;
                     }
                 } else if (result.isPresent()) {
-                    apply(result.get());
+                    apply(result.get(), results);
                 } else {
                     return;
                 }
@@ -122,16 +124,36 @@ public final class EtcdMirror implements EtcdClient.Mirror {
         }
     }
 
-    private void apply(JsonNode result) throws IOException {
+    /// Publishes a result together with those that wait behind it, because a listener's work for one call grows with
+    /// the number of volumes. A second change of a key gets its own call.
+    private void apply(JsonNode first, Queue<Optional<JsonNode>> waiting) throws IOException {
         Map<String, Optional<Etcd.Entry>> changes = new HashMap<>();
+        add(first, changes);
+        for (Optional<JsonNode> next = waiting.peek();
+                next != null && next.isPresent() && !changesAny(next.get(), changes.keySet());
+                next = waiting.peek()) {
+            add(waiting.remove().orElseThrow(), changes);
+        }
+        if (!changes.isEmpty()) {
+            publish(changes);
+        }
+    }
+
+    private static boolean changesAny(JsonNode result, Set<String> keys) throws IOException {
+        for (JsonNode event : result.path("events")) {
+            if (keys.contains(Etcd.decode(event.path("kv").path("key")))) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    private void add(JsonNode result, Map<String, Optional<Etcd.Entry>> changes) throws IOException {
         for (JsonNode event : result.path("events")) {
             Etcd.Entry entry = Etcd.Entry.parse(event.path("kv"));
             boolean deleted = event.path("type").asText().equals("DELETE");
             changes.put(Etcd.decode(event.path("kv").path("key")), deleted ? Optional.empty() : Optional.of(entry));
             revision = Math.max(revision, entry.revision());
-        }
-        if (!changes.isEmpty()) {
-            publish(changes);
         }
     }
 
