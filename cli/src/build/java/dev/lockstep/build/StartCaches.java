@@ -95,16 +95,15 @@ final class StartCaches {
                     + " --device virtio-blk,id=guest,drive=base --blockdev file,node-name=saved,filename=saved"
                     + " --nbd-server addr.type=unix,addr.path=served --export nbd,id=disk,node-name=base";
 
-    /// A host of a cluster whose etcd does not run. It answers queries.
-    private static final String HOST = "cluster serve --name host --pool . --tls-psk keys --listen @host.nbd --monitor @host.qmp"
-            + " --export unix:host.export --control unix:host.control --etcd etcd://@etcd";
+    /// Three hosts of a cluster, which `Rehearsal` runs without etcd. They also answer the queries of [#MONITOR].
+    private static final String HOSTS = "hosts @x.nbd @x.qmp @y.nbd @y.qmp @z.nbd @z.qmp";
 
     private static final List<String> MONITOR = List.of(
             "--help",
             "--version",
-            "volume list --monitor unix:host.control",
-            "volume list --json --monitor unix:host.control",
-            "guest list --monitor unix:host.control",
+            "volume list --monitor unix:host0.control",
+            "volume list --json --monitor unix:host0.control",
+            "guest list --monitor unix:host0.control",
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=base snapshot-file=mid snapshot-node-name=mid",
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=mid snapshot-file=top snapshot-node-name=top",
             "ctl --monitor unix:qmp block-commit job-id=job device=top top-node=mid",
@@ -123,6 +122,10 @@ final class StartCaches {
 
     private final Path target;
     private final List<String> options;
+
+    /// The options with which a run records method profiles; none with `LOCKSTEP_METHOD_PROFILES=off`.
+    private final List<String> profiling;
+
     private final Map<String, String> addresses = new HashMap<>();
     private final Path directory;
     private final Path unfinished;
@@ -136,9 +139,17 @@ final class StartCaches {
                 "@" + cli.resolve("src/build/java.options"),
                 "-XX:TieredStopAtLevel=1",
                 "-XX:+UseTransparentHugePages",
+                "-Dsun.net.httpserver.nodelay=true",
                 "-Djava.library.path=" + build.resolve("native/META-INF/native"),
                 "-cp",
                 build + "/lockstep.jar:" + build + "/lib/*");
+        profiling = "off".equals(System.getenv("LOCKSTEP_METHOD_PROFILES"))
+                ? List.of()
+                : List.of(
+                        "@" + cli.resolve("src/build/profiles/host.options"),
+                        "-XX:+AOTRecordTraining",
+                        "-XX:TieredStopAtLevel=4",
+                        "-Dlockstep.profiled=true");
         unfinished = Files.createTempDirectory(target, "training");
         directory = Files.createTempDirectory("lockstep-rehearsal");
     }
@@ -181,19 +192,18 @@ final class StartCaches {
         makeDisk("base");
         makeDisk("saved");
         makeKey();
-        choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp", "@host.nbd", "@host.qmp", "@etcd");
+        choosePorts("@a.nbd", "@a.qmp", "@b.nbd", "@b.qmp", "@x.nbd", "@x.qmp", "@y.nbd", "@y.qmp", "@z.nbd", "@z.qmp");
         Process daemon = start("daemon", List.of(DAEMON));
         Process server = start("nbd", List.of("nbd -f raw -t -e 0 -k socket disk"));
-        Process node = start("pair", List.of(NODE.formatted("a", "b")));
+        Process node = start("pair", profiling, List.of(HOSTS, NODE.formatted("a", "b") + " --metrics 0"));
         Process peer = launch("peer", List.of(), List.of(NODE.formatted("b", "a")));
-        Process host = launch("host", List.of(), List.of(HOST));
         if (listens(server, "socket")) {
             Process images = start("images", IMAGES);
             keep("tools", start("tools", TOOLS));
             keep("images", images);
         }
         stop(server);
-        if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp") && listens(host, "host.control")) {
+        if (listens(node, "a.export") && listens(peer, "b.export") && listens(daemon, "qmp")) {
             Process backups = start("backup", BACKUP);
             await(launch("roles", List.of(), ROLE_CHANGES));
             keep("backup", backups);
@@ -202,12 +212,10 @@ final class StartCaches {
         stop(node);
         stop(peer);
         stop(daemon);
-        stop(host);
         keep("daemon", daemon);
         keep("nbd", server);
         keep("pair", node);
         await(peer);
-        await(host);
     }
 
     /// Sends SIGTERM. [Process#destroy] would also close the standard input, which halts a training run.
@@ -261,7 +269,13 @@ final class StartCaches {
 
     /// Starts a training run, which writes a cache when it ends.
     private Process start(String name, List<String> commands) throws IOException {
-        return launch(name, List.of("-XX:AOTCacheOutput=" + unfinished.resolve(name)), commands);
+        return start(name, List.of(), commands);
+    }
+
+    private Process start(String name, List<String> moreOptions, List<String> commands) throws IOException {
+        List<String> recording = new ArrayList<>(moreOptions);
+        recording.add("-XX:AOTCacheOutput=" + unfinished.resolve(name));
+        return launch(name, recording, commands);
     }
 
     private synchronized Process launch(String name, List<String> moreOptions, List<String> commands) throws IOException {
@@ -273,7 +287,7 @@ final class StartCaches {
         commands.forEach(command -> line.add(withAddresses(command)));
         File log = target.resolve(name + ".log").toFile();
         ProcessBuilder builder = new ProcessBuilder(line);
-        // The host must not reach the guests of an installed Lockstep.
+        // The hosts must not reach the guests of an installed Lockstep.
         builder.environment().put("LOCKSTEP_GUEST_SOCKET", directory.resolve("no-libvirt").toString());
         return builder.directory(directory.toFile())
                 .redirectErrorStream(true)

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.cluster.training.MemoryEtcd;
 import dev.lockstep.colo.Disks;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.machine.FailoverTo;

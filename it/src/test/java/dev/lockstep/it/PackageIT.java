@@ -38,6 +38,9 @@ class PackageIT {
         ClusterDemoIT.assertReadable(demo);
         assertTrue(run("nbd", "--run", "readlink /proc/$PPID/exe", "null-co://").contains("runtime"));
         assertTrue(run("nbd", "--run", "cat /proc/$PPID/maps", "null-co://").contains("/nbd.aot"));
+        // The training tolerates a failure of its cluster.
+        Peer.run("grep", "-rqF", "--include=pair.aot", "MemberPromotion$$Lambda", directory.toString())
+                .expectSuccess();
         // A class that the runtime lacks is searched for in all jars, which slows start-up.
         assertFalse(Files.readString(directory.resolve("exceptions")).contains("ClassNotFoundException"));
         Path page = directory.resolve("usr/share/man/man1/lockstep-colo-node.1.gz");

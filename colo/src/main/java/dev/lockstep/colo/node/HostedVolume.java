@@ -35,8 +35,8 @@ final class HostedVolume {
     /// Guarded by `changing`.
     private boolean closed;
 
-    /// No replica has confirmed a heartbeat since this time, while `replica` is null. An earlier process has not either,
-    /// because this one holds the member's addresses. Guarded by `changing`.
+    /// No replica has confirmed a heartbeat since this time, while `replica` is null. An earlier process has not
+    /// either, because this one holds the member's addresses. Guarded by `changing`.
     private long downSinceNanos = System.nanoTime();
 
     HostedVolume(String name, HostVolume volume) {
@@ -70,7 +70,8 @@ final class HostedVolume {
     }
 
     /// @param hostings receives for how many nanoseconds no replica has run
-    ReplicaNode start(NodeOptions options, LongFunction<NodeHost.Hosting> hostings) throws IOException, InterruptedException {
+    ReplicaNode start(NodeOptions options, LongFunction<NodeHost.Hosting> hostings)
+            throws IOException, InterruptedException {
         changing.acquire();
         try {
             if (closed || replica != null) {

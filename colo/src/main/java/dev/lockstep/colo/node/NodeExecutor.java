@@ -172,7 +172,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
             throw new IOException(reason);
         }
         StepInput input = new StepInput(System.nanoTime(), Actor.nonce());
-        return Machine.start(decision, options.settings, stored, options.sync, options.force, Actor.nonce(), input, downNanos);
+        return Machine.start(
+                decision, options.settings, stored, options.sync, options.force, Actor.nonce(), input, downNanos);
     }
 
     /// Puts the path into service for a state. A primary's guest is held until the machine opens it.

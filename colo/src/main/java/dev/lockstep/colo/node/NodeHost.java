@@ -222,7 +222,8 @@ public final class NodeHost implements Nodes {
         }
         attach(replica.name, replica.members());
         HostedVolume entry = entry(replica.name, VolumeIdentity.NONE);
-        return entry.start(replica, downNanos -> new Hosting(entry.volume(), peers, rebuilds, backfill, promotions, downNanos));
+        return entry.start(
+                replica, downNanos -> new Hosting(entry.volume(), peers, rebuilds, backfill, promotions, downNanos));
     }
 
     @Override

@@ -2,8 +2,8 @@ package dev.lockstep.it.contract;
 
 import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
+import dev.lockstep.cluster.training.MemoryEtcd;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
-import dev.lockstep.it.MemoryEtcd;
 import dev.lockstep.it.contract.Cell.Kind;
 import java.io.IOException;
 import java.nio.file.Path;

@@ -13,6 +13,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
+import dev.lockstep.cluster.training.EtcdStore;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import java.io.IOException;
 import java.time.Duration;

@@ -4,7 +4,7 @@ import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;
-import dev.lockstep.cluster.simulation.etcd.EtcdStore.Change;
+import dev.lockstep.cluster.training.EtcdStore.Change;
 import dev.lockstep.colo.arbiter.Etcd;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.EtcdMirror;

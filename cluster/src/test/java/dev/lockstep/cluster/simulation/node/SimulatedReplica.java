@@ -104,7 +104,8 @@ final class SimulatedReplica implements MachineRunner {
             throw new IOException(reason);
         }
         long downNanos = Time.nanos() - volume.downSinceNanos;
-        first = Machine.start(decision, settings(setup), found, SyncMode.UNSPECIFIED, false, fabric.nonce(), input(), downNanos);
+        first = Machine.start(
+                decision, settings(setup), found, SyncMode.UNSPECIFIED, false, fabric.nonce(), input(), downNanos);
         node = first.node();
         primary = node.membership().map(Membership::primary);
         peers = new PeerLinks(this);

@@ -14,7 +14,7 @@ import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
-import dev.lockstep.cluster.simulation.etcd.EtcdStore;
+import dev.lockstep.cluster.training.EtcdStore;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

@@ -35,8 +35,9 @@ public final class MemberTransition extends Transition<MemberState> {
 
     /// Takes the first step.
     ///
-    /// @param downNanos for how long the member has certainly not been running. It has confirmed no heartbeat in that
-    ///     time, which therefore counts towards the end of the read lease. The waits for other members begin now
+    /// @param downNanos for how long the member has certainly not been running. It has confirmed no
+    ///     heartbeat in that time, which therefore counts towards the end of the read lease. The waits for
+    ///     other members begin now
     public void start(boolean force, long downNanos) {
         peer.heardNanos -= Math.min(downNanos, settings.heartbeatTimeoutNanos());
         MembershipUpdates.listMembers(this);

@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.simulation.etcd;
+package dev.lockstep.cluster.training;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -22,18 +22,24 @@ import java.util.function.Consumer;
 ///
 /// It has no clock, so its owner revokes the leases that expire. It keeps no past revisions. Like the gateway, it
 /// writes numbers as strings and omits members that have their default value. Not thread-safe.
+///
+/// @hidden
 public final class EtcdStore {
     private static final int OPERATIONS_MAX = 128;
     private static final int REQUEST_BYTES_MAX = 3 << 19;
 
     /// The keys that one revision has written, or deleted if the entry is empty.
-    record Change(long revision, SortedMap<String, Optional<Etcd.Entry>> keys) {}
+    ///
+    /// @hidden
+    public record Change(long revision, SortedMap<String, Optional<Etcd.Entry>> keys) {}
 
     private record Value(Etcd.Entry entry, long created, long version, long lease) {}
 
     /// The content of a store, as `etcdctl snapshot save` keeps it.
+    ///
+    /// @hidden
     public static final class Snapshot {
-        static final Snapshot EMPTY = new Snapshot(new EtcdStore(_ -> {}));
+        public static final Snapshot EMPTY = new Snapshot(new EtcdStore(_ -> {}));
 
         private final SortedMap<String, Value> values;
         private final SortedMap<Long, Long> leases;
@@ -59,12 +65,8 @@ public final class EtcdStore {
     private long lastLease;
     private boolean full;
 
-    public EtcdStore() {
-        this(_ -> {});
-    }
-
     /// @param listener receives each revision
-    EtcdStore(Consumer<Change> listener) {
+    public EtcdStore(Consumer<Change> listener) {
         this.listener = listener;
     }
 
@@ -280,7 +282,7 @@ public final class EtcdStore {
     }
 
     /// Ends a lease, if it exists, and deletes its keys.
-    void expire(long id) {
+    public void expire(long id) {
         leases.remove(id);
         values.entrySet().stream()
                 .filter(it -> it.getValue().lease() == id)
@@ -291,7 +293,7 @@ public final class EtcdStore {
     }
 
     /// Returns the time to live of each lease, in seconds.
-    SortedMap<Long, Long> leases() {
+    public SortedMap<Long, Long> leases() {
         return Collections.unmodifiableSortedMap(leases);
     }
 
@@ -303,20 +305,20 @@ public final class EtcdStore {
     }
 
     /// Whether the alarm NOSPACE is active, under which only reads, deletions and renewals succeed.
-    boolean isFull() {
+    public boolean isFull() {
         return full;
     }
 
-    void setFull(boolean alarm) {
+    public void setFull(boolean alarm) {
         full = alarm;
     }
 
-    Snapshot snapshot() {
+    public Snapshot snapshot() {
         return new Snapshot(this);
     }
 
     /// Returns to a snapshot's content and revision. The listener is not called, and no lease ID is used again.
-    void restore(Snapshot snapshot) {
+    public void restore(Snapshot snapshot) {
         values.clear();
         values.putAll(snapshot.values);
         leases.clear();

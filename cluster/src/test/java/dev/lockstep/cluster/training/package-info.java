@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.training;
+
+import org.jspecify.annotations.NullMarked;
