@@ -2,6 +2,7 @@ package dev.lockstep.block.file;
 
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Simulation;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.SynchronousQueue;
@@ -63,21 +64,31 @@ public final class IoPool {
         THREADS.execute(task);
     }
 
-    /// Starts a task on a platform thread if it gets a permit, and otherwise on a virtual thread.
+    /// Starts a task on a platform thread if it gets a permit and the system has a thread, and otherwise on a virtual
+    /// thread.
     ///
     /// @hidden
-    public static void start(Semaphore platformThreads, Runnable task) {
-        if (!platformThreads.tryAcquire()) {
-            Thread.startVirtualThread(task);
-            return;
-        }
-        start(() -> {
+    public static void start(Semaphore permits, Runnable task) {
+        start(THREADS, permits, task);
+    }
+
+    static void start(Executor platformThreads, Semaphore permits, Runnable task) {
+        if (permits.tryAcquire()) {
             try {
-                task.run();
-            } finally {
-                platformThreads.release();
+                platformThreads.execute(() -> {
+                    try {
+                        task.run();
+                    } finally {
+                        permits.release();
+                    }
+                });
+                return;
+            } catch (OutOfMemoryError _) {
+                // The process is at its limit of threads. Other requests may already wait for this task.
+                permits.release();
             }
-        });
+        }
+        Thread.startVirtualThread(task);
     }
 
     /// A submitted call. `completion` publishes its result.

@@ -9,8 +9,12 @@ import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -37,6 +41,18 @@ class DeclinedWritesTest {
             }
             assertTrue(file.writeNow(0, page(1)));
         }
+    }
+
+    @Test
+    void a_worker_starts_although_the_system_has_no_thread() throws InterruptedException {
+        Executor exhausted = _ -> {
+            throw new OutOfMemoryError("unable to create native thread");
+        };
+        Semaphore permits = new Semaphore(1);
+        CountDownLatch started = new CountDownLatch(1);
+        IoPool.start(exhausted, permits, started::countDown);
+        assertTrue(started.await(1, TimeUnit.MINUTES));
+        assertEquals(1, permits.availablePermits());
     }
 
     private static void writeAllPages(FileDevice file) {
