@@ -1,13 +1,13 @@
 package dev.lockstep.block;
 
 import java.nio.ByteBuffer;
+
 /// Marks a platform thread that works for one disk only, so that a wait for that disk delays no other.
 ///
 /// On such a thread, [BlockDevice#writeNow] may wait for the page cache. It still declines a write that needs a
 /// read or a sync first, because such writes are faster in parallel, except in a [WriteBatch].
 ///
 /// @hidden
-
 public final class DedicatedThread {
     private static final ScopedValue<Boolean> DEDICATED = ScopedValue.newInstance();
 

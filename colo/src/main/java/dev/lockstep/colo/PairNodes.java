@@ -12,7 +12,7 @@ import dev.lockstep.block.graph.Access;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
 import dev.lockstep.block.graph.Node;
-import dev.lockstep.block.job.WriteBehind;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.open.Inherited;
 import dev.lockstep.block.open.Opened;
@@ -222,7 +222,7 @@ public final class PairNodes implements AutoCloseable {
 
     /// Starts the write-back of the images' dirty pages. It blocks while the drive's queue is full.
     public void startWriteback() {
-        parts().forEach(part -> WriteBehind.start(graph, part.edge()));
+        parts().forEach(part -> ImageFiles.startWriteback(graph, part.edge()));
     }
 
     /// Returns when a file that an image refers to, such as a backing file, was last modified; 0 if there is none. The
@@ -314,6 +314,7 @@ public final class PairNodes implements AutoCloseable {
     /// @param removals whether an image that was deleted or replaced counts too
     public Optional<String> findDamage(boolean removals) throws IOException {
         for (Part part : parts) {
+            ImageFiles.measure(graph, part.edge());
             ImageFile file = files.get(part.disk());
             Optional<String> damage = file == null
                     ? Optional.empty()

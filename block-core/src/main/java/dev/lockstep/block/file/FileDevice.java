@@ -385,6 +385,10 @@ public final class FileDevice implements BlockDevice, SharedAlignment, Resizable
         }
     }
 
+    void measureForGuard() {
+        boolean _ = closed.get() || guard.isIntact();
+    }
+
     /// Starts write-back of the dirty pages; the next flush reports any error. Blocks while the
     /// drive's queue is full, so call it on a platform thread.
     public void startWriteback() {

@@ -1,16 +1,13 @@
 package dev.lockstep.block.job;
 
-import dev.lockstep.block.file.FileDevice;
+import dev.lockstep.block.file.ImageFiles;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.graph.Graph;
-import dev.lockstep.block.graph.Node;
 import java.util.concurrent.atomic.AtomicLong;
 
 /// Starts writeback of a job's target at intervals. Otherwise the kernel accumulates gigabytes of dirty pages,
 /// which delay the job's final flush and any guest flush on the same drive.
-///
-/// @hidden
-public final class WriteBehind {
+final class WriteBehind {
     /// The interval in bytes, large enough for long requests to the drive.
     private static final int STEP_BYTES = 8 << 20;
 
@@ -28,23 +25,7 @@ public final class WriteBehind {
     /// needs.
     void count(int bytes) {
         if (copiedBytes.addAndGet(bytes) % STEP_BYTES < bytes) {
-            start(graph, target);
+            ImageFiles.startWriteback(graph, target);
         }
-    }
-
-    /// Starts writeback of the files below an edge, except those of backing images. It may block.
-    public static void start(Graph graph, Gate edge) {
-        Node node = graph.target(edge);
-        if (node == null) {
-            return;
-        }
-        if (node.bare() instanceof FileDevice file) {
-            file.startWriteback();
-        }
-        node.children().forEach((role, child) -> {
-            if (!role.equals("backing")) {
-                start(graph, child);
-            }
-        });
     }
 }

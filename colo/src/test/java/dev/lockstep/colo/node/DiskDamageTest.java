@@ -155,6 +155,26 @@ class DiskDamageTest {
         assertThrows(IOException.class, Objects.requireNonNull(nodes.remove("a"))::close);
     }
 
+    @Test
+    void an_idle_image_that_is_truncated_at_the_end_of_its_last_write_keeps_the_rest_readable() throws Exception {
+        startPair();
+        Objects.requireNonNull(nodes.remove("b")).crash();
+        await().atMost(TIMEOUT).until(() -> node("a").status().state() == State.DEGRADED);
+        try (RemoteDevice client = open("a")) {
+            client.write(KEPT - 512, marker(0), WriteFlag.DURABLE);
+            // The node inspects its image every 5 s.
+            await().during(Duration.ofSeconds(8))
+                    .atMost(TIMEOUT)
+                    .until(() -> node("a").damage().isEmpty());
+            truncate("a");
+            assertThrows(BlockException.class, () -> client.read(KEPT, ByteBuffer.allocate(512)));
+            ByteBuffer found = ByteBuffer.allocate(512);
+            client.read(0, found);
+            assertEquals(marker(0), found.clear());
+        }
+        assertThrows(IOException.class, Objects.requireNonNull(nodes.remove("a"))::close);
+    }
+
     /// Waits for the resync of a host, and reads its copy after a restart.
     private void assertRebuilt(String host) throws Exception {
         await().atMost(TIMEOUT).until(() -> {

@@ -198,6 +198,17 @@ class VolumeCommitsTest {
     }
 
     @Test
+    void a_flush_blocks_after_the_route_of_its_durable_write_has_ended() throws BlockException {
+        VolumeClient client = committingClient();
+        assertEquals("W", send(client, "w"));
+        host.volume().endRoute(primary);
+        assertFalse(client.flushNow());
+        changeRoute();
+        assertFalse(client.flushNow());
+        assertEquals("f", send(client, "f"));
+    }
+
+    @Test
     void a_flush_covers_the_write_of_another_connection() throws BlockException {
         VolumeClient client = committingClient();
         assertEquals("w", send(connect(), "w"));
