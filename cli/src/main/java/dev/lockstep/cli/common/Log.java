@@ -44,10 +44,15 @@ public final class Log {
     /// Writes an entry to standard error.
     public static void write(String entry) {
         LogWriter current = writer;
-        if (current == null) {
-            print(entry);
-        } else {
-            current.accept(entry);
+        try {
+            if (current == null) {
+                print(entry);
+            } else {
+                current.accept(entry);
+            }
+        } catch (OutOfMemoryError _) {
+            // A virtual thread that prints or waits may need a new platform thread. At the process's limit of threads,
+            // the caller must still handle the failure that it logs.
         }
     }
 

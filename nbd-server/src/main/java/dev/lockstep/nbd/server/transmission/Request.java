@@ -380,9 +380,14 @@ final class Request implements Runnable {
             fail(errno(e.kind()), e.getMessage());
             return;
         }
-        LOG.error("command {} at {}, {} bytes, on {}", type, offset, length, describe(), cause);
         at = Replies.NOWHERE;
-        fail(NbdProtocol.EIO, "internal error: " + cause);
+        fail(NbdProtocol.EIO, "internal error");
+        try {
+            message = "internal error: " + cause;
+            LOG.error("command {} at {}, {} bytes, on {}", type, offset, length, describe(), cause);
+        } catch (RuntimeException | Error _) {
+            // Logging needs memory or a thread too. The other requests of the batch must still get their outcomes.
+        }
     }
 
     private void fail(int errno, String reason) {
