@@ -6,12 +6,18 @@ import java.util.concurrent.locks.ReentrantLock;
 
 /// Chooses the zones of a disk that its write-intent bitmap reserves. It does no I/O. Thread-safe.
 ///
-/// Random writes over a large disk would each wait for a sync. A **burst** begins when writers have waited for 64
-/// syncs, and for more than 10 % of the time. Each further mark then reserves its **zone**, which is 1 GiB or at most
-/// 1/64 of the disk. A crash turns reserved regions into marked ones, so the burst ends, and all zones are released,
-/// as soon as they save less than that share of the time.
+/// Random writes over a large disk would each wait for a sync. A **burst** begins when writers have waited 120 ms
+/// longer
+/// than 10 % of the time. While that excess lasts, each mark reserves its **zone**, which is 1 GiB or at most 1/64 of
+/// the
+/// disk. A crash turns reserved regions into marked ones, so the burst ends, and all zones are released, as soon as
+/// they save less than that share of the time.
 final class ReservationPolicy {
-    static final int BURST_SYNCS = 64;
+    /// The excess of waiting from which marks reserve their zones.
+    static final long BURST_NANOS = TimeUnit.MILLISECONDS.toNanos(120);
+
+    /// Limits how long marks continue to reserve zones after the waits have become rare.
+    private static final long EXCESS_NANOS_MAX = TimeUnit.MILLISECONDS.toNanos(200);
 
     private static final int ZONE_REGIONS_MAX = 256;
     private static final int ZONES_MIN = 64;
@@ -33,7 +39,7 @@ final class ReservationPolicy {
 
     private final BitSet reserved = new BitSet();
 
-    /// The zones in which a burst has marked a region in this period, and in the previous one. The next burst reserves
+    /// The zones that received a mark while reserved, in this period, and in the previous one. The next burst reserves
     /// them at once, because a file system that writes back every few seconds would otherwise wait for each again.
     private BitSet used = new BitSet();
 
@@ -43,12 +49,13 @@ final class ReservationPolicy {
     /// The waiting that no idle time has cancelled yet.
     private long excessNanos;
 
-    /// The number of syncs and their duration since `excessNanos` was last 0. They stay as they are during a burst.
+    /// The number of syncs and their duration since `excessNanos` was last 0 outside a burst.
     private double syncs;
 
     private long waitedNanos;
     private long lastEndNanos;
 
+    private boolean isBurst;
     private long reviewedNanos;
     private long marksSinceReview;
 
@@ -59,46 +66,44 @@ final class ReservationPolicy {
         periodBeganNanos = nowNanos;
     }
 
-    private boolean isBurst() {
-        return syncs >= BURST_SYNCS;
-    }
-
     /// Records a wait for a mark. Waits that overlap count once.
     ///
     /// @return whether a burst has begun. The caller then repeats [#review] until it has ended
     boolean recordWait(long beginNanos, long endNanos) {
         lock.lock();
         try {
-            if (isBurst() || zoneRegions == 1) {
+            if (zoneRegions == 1) {
                 return false;
             }
-            excessNanos -= Math.max(0, beginNanos - lastEndNanos) / IDLE_DIVISOR;
-            if (excessNanos < 0) {
+            excessNanos = Math.max(0, excessNanos - Math.max(0, beginNanos - lastEndNanos) / IDLE_DIVISOR);
+            if (excessNanos == 0 && !isBurst) {
                 forgetWaits();
             }
             long duration = Math.clamp(endNanos - beginNanos, 1, WAIT_NANOS_MAX);
             long added = Math.clamp(endNanos - lastEndNanos, 0, duration);
-            excessNanos += added;
+            excessNanos = Math.min(EXCESS_NANOS_MAX, excessNanos + added);
             waitedNanos += added;
             syncs += (double) added / duration;
             lastEndNanos = endNanos;
-            if (isBurst()) {
-                beginInterval(endNanos);
-                recentZones().stream().forEach(this::reserve);
+            if (isBurst || excessNanos < BURST_NANOS) {
+                return false;
             }
-            return isBurst();
+            isBurst = true;
+            beginInterval(endNanos);
+            recentZones().stream().forEach(this::reserve);
+            return true;
         } finally {
             lock.unlock();
         }
     }
 
-    /// Records that a region receives a mark, and reserves its zone during a burst.
+    /// Records that a region receives a mark, and reserves its zone if writers wait too much.
     void recordMark(long region) {
         int zone = Math.toIntExact(region / zoneRegions);
         lock.lock();
         try {
-            if (isBurst()) {
-                marksSinceReview++;
+            marksSinceReview++;
+            if (excessNanos >= BURST_NANOS || reserved.get(zone)) {
                 used.set(zone);
                 reserve(zone);
             }
@@ -115,8 +120,8 @@ final class ReservationPolicy {
                 forgetWaits();
             }
             beginInterval(nowNanos);
-            releaseExcept(isBurst() ? recentZones() : new BitSet());
-            return isBurst();
+            releaseExcept(isBurst ? recentZones() : new BitSet());
+            return isBurst;
         } finally {
             lock.unlock();
         }
@@ -136,6 +141,7 @@ final class ReservationPolicy {
     }
 
     private void forgetWaits() {
+        isBurst = false;
         excessNanos = 0;
         waitedNanos = 0;
         syncs = 0;

@@ -1,6 +1,5 @@
 package dev.lockstep.block.intent;
 
-import static dev.lockstep.block.intent.ReservationPolicy.BURST_SYNCS;
 import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -13,6 +12,7 @@ import org.junit.jupiter.api.Test;
 
 class ReservationPolicyTest {
     private static final long MILLI = 1_000_000;
+    private static final int BURST_SYNCS = (int) (ReservationPolicy.BURST_NANOS / MILLI);
     private static final int LARGE = 25_600;
     private static final int ZONE = 256;
 
@@ -66,6 +66,13 @@ class ReservationPolicyTest {
         assertEquals(0, new Disk(LARGE).sync(1000, 1, 20).storedRegions(), "occasional writes");
         assertEquals(0, new Disk(LARGE).sync(1000, 500, 100).storedRegions(), "few slow syncs");
         assertEquals(4, new Disk(256).sync(1000, 1, 0).storedRegions(), "a small disk");
+    }
+
+    @Test
+    void a_burst_reserves_no_further_zone_once_its_waits_are_rare() throws BlockException {
+        Disk disk = new Disk(LARGE).sync(BURST_SYNCS, 1, 0).sync(5, 1, 20);
+        assertTrue(disk.markForOneSecond(200, ZONE));
+        assertEquals(ZONE, disk.storedRegions());
     }
 
     @Test

@@ -29,7 +29,8 @@ class ScatteredWritesTest {
     private static final int ZONES = 200;
     private static final int ZONE_REGIONS = 256;
     private static final long DISK_BYTES = (long) ZONES * ZONE_REGIONS * REGION_BYTES;
-    private static final long SYNC_NANOS = 200_000;
+    private static final long SYNC_NANOS = 2_000_000;
+    private static final int BURST_SYNCS = (int) (ReservationPolicy.BURST_NANOS / SYNC_NANOS);
 
     @TempDir
     Path directory;
@@ -45,6 +46,7 @@ class ScatteredWritesTest {
         final BitSet written = new BitSet();
         final WriteIntentFile file;
         final WriteIntentBitmap bitmap;
+        volatile long syncNanos = SYNC_NANOS;
         volatile Runnable duringSync = () -> {};
 
         Node() throws BlockException {
@@ -55,7 +57,7 @@ class ScatteredWritesTest {
                             duringSync.run();
                             super.flush();
                             syncs.incrementAndGet();
-                            nanos.addAndGet(SYNC_NANOS);
+                            nanos.addAndGet(syncNanos);
                         }
                     },
                     DISK_BYTES);
@@ -91,7 +93,7 @@ class ScatteredWritesTest {
     @Test
     void a_burst_syncs_once_for_each_zone_and_leaves_only_the_written_regions() throws BlockException {
         Node node = new Node();
-        node.scatter(2000, 4 * SYNC_NANOS);
+        node.scatter(2000, SYNC_NANOS);
         assertTrue(node.syncs.get() < 2000 / 6, node.syncs + " syncs");
         assertEquals(node.written.cardinality(), node.bitmap.markedRegions(), "what a survivor reports");
         await().untilAsserted(() -> {
@@ -105,8 +107,8 @@ class ScatteredWritesTest {
     void a_power_cut_in_a_burst_adds_at_most_one_zone_for_each_of_its_writes() throws BlockException {
         for (int inBurst : new int[] {0, 1, 30}) {
             Node node = new Node();
-            node.scatter(ReservationPolicy.BURST_SYNCS + inBurst, 0);
-            assertTrue(node.cutPower() <= ReservationPolicy.BURST_SYNCS + (long) inBurst * ZONE_REGIONS);
+            node.scatter(BURST_SYNCS + inBurst, 0);
+            assertTrue(node.cutPower() <= BURST_SYNCS + (long) inBurst * ZONE_REGIONS);
         }
     }
 
@@ -114,6 +116,14 @@ class ScatteredWritesTest {
     void a_power_cut_under_a_light_load_leaves_only_the_written_regions() throws BlockException {
         Node node = new Node();
         node.scatter(200, 20 * SYNC_NANOS);
+        assertEquals(node.written.cardinality(), node.cutPower());
+    }
+
+    @Test
+    void a_power_cut_after_brief_waits_on_a_fast_drive_leaves_only_the_written_regions() throws BlockException {
+        Node node = new Node();
+        node.syncNanos = SYNC_NANOS / 10;
+        node.scatter(300, 0);
         assertEquals(node.written.cardinality(), node.cutPower());
     }
 
