@@ -80,7 +80,10 @@ public final class TruncationGuard {
 
     /// Whether a change may have extended the file since its truncation, so that a hole may begin anywhere.
     private boolean mayHaveBeenExtendedTo(long length) {
-        return changesInFlight.get() > 0 || (unmeasured.get() instanceof Write last && last.end == length);
+        // A write becomes the unmeasured one before it stops counting, so the count is read first.
+        boolean isChanging = changesInFlight.get() > 0;
+        Write last = unmeasured.get();
+        return isChanging || (last != null && last.end == length);
     }
 
     /// Whether a read that has just ended, up to this offset, has returned none of the missing part.
