@@ -172,12 +172,14 @@ final class BeforeImageSaver {
     /// may still need [#save].
     ///
     /// @param data begins at index 0, and has at most 64 KiB
-    boolean saveAndLog(long offset, ByteBuffer data) throws BlockException {
+    /// @param flushed the [Chain#saved] of an epoch in which the image has been flushed. No other epoch is logged
+    boolean saveAndLog(long offset, ByteBuffer data, ClusterBitmap flushed) throws BlockException {
         long from = offset / CLUSTER_BYTES;
         int count = data.limit() / CLUSTER_BYTES;
         try (var _ = clusters.exclusive(from, count)) {
             ClusterBitmap saved = journal.chain().saved();
-            if (from + count > saved.size()
+            if (!saved.equals(flushed)
+                    || from + count > saved.size()
                     || !saved.noneSet(from, from + count)
                     || journal.log.overlaps(offset, data.limit())) {
                 return false;
@@ -185,16 +187,18 @@ final class BeforeImageSaver {
             List<JournalEntry> entries = new ArrayList<>();
             read(from, count, entries);
             ByteBuffer old = entries.getFirst().data();
-            // A replay into a hole would need space, and a lost cluster has no old data.
             if (entries.stream().allMatch(BeforeImageSaver::isZeroes)) {
                 return false;
             }
+            // A lost cluster has no old data, so its write is not logged.
             List<Change> changes = new ArrayList<>();
             for (int at = 0; old.remaining() == data.limit() && at < data.limit(); at += CLUSTER_BYTES) {
                 changes.add(new Change(
                         from + at / CLUSTER_BYTES, old.slice(at, CLUSTER_BYTES), data.slice(at, CLUSTER_BYTES)));
             }
-            Step step = new Step(entries, changes);
+            // A replay into a hole would need space.
+            boolean mayHaveHole = changes.stream().anyMatch(it -> Zeroes.fill(it.before()));
+            Step step = new Step(entries, mayHaveHole ? List.of() : changes);
             store(step);
             return step.isLogged;
         }

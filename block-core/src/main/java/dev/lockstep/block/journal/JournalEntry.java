@@ -1,5 +1,9 @@
 package dev.lockstep.block.journal;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.CopyBuffers;
+import dev.lockstep.block.WriteFlag;
 import java.lang.foreign.MemorySegment;
 import java.lang.foreign.ValueLayout;
 import java.nio.ByteBuffer;
@@ -87,6 +91,26 @@ public record JournalEntry(Kind kind, long number, long other, int count, ByteBu
         to.putInt(count).putInt(data.remaining()).put(data.duplicate());
         int covered = start + Integer.BYTES;
         to.putInt(start, checksum(to.duplicate().position(covered).limit(to.position())));
+    }
+
+    /// Writes consecutive entries within a file, without a sync. Each has at most [CopyBuffers#BYTES] bytes.
+    static void write(BlockDevice file, long position, List<JournalEntry> entries) throws BlockException {
+        ByteBuffer pooled = CopyBuffers.take();
+        try {
+            ByteBuffer out = pooled.duplicate().order(ByteOrder.LITTLE_ENDIAN);
+            long at = position;
+            for (JournalEntry entry : entries) {
+                if (out.remaining() < entry.bytes()) {
+                    file.write(at, out.flip(), WriteFlag.NONE);
+                    at += out.limit();
+                    out.clear();
+                }
+                entry.put(out);
+            }
+            file.write(at, out.flip(), WriteFlag.NONE);
+        } finally {
+            CopyBuffers.giveBack(pooled);
+        }
     }
 
     /// Returns the entry at a position, or null if it is incomplete or fails its checksum.

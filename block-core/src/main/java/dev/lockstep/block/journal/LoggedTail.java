@@ -18,8 +18,7 @@ final class LoggedTail {
     }
 
     /// Stores changes durably in the log, adds their before-images to the last segment without a sync, and marks them
-    /// as
-    /// saved. If it returns false, they still need [SnapshotJournal#append].
+    /// as saved. If it returns false, they still need [SnapshotJournal#append].
     boolean append(List<RedoLog.Change> changes) throws IOException {
         Chain now = journal.chain();
         if (now.links().isEmpty()

@@ -6,6 +6,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.RangeLock;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.bitmap.ClusterBitmap;
 import dev.lockstep.block.journal.RedoLog.Change;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -51,6 +52,10 @@ final class LoggedWrites {
 
     /// Whether the image may lack logged writes, after a crash or a failed flush.
     private volatile boolean needsReplay;
+
+    /// Identifies the epoch in which the image was last flushed. A cut flushes nothing, so until then the drive may
+    /// hold older data than a before-image, which [#replay] would take for a later write.
+    private volatile ClusterBitmap flushedEpoch = Chain.EMPTY.saved();
 
     LoggedWrites(BlockDevice image, SnapshotJournal journal, BeforeImageSaver saver, SpaceGuard space) {
         this.image = image;
@@ -112,7 +117,7 @@ final class LoggedWrites {
         // A guest may change its buffer, but the log and the image must receive the same data.
         ByteBuffer data = ByteBuffer.allocate(length).put(source.duplicate()).flip();
         try (var _ = inFlight.shared(0, 1)) {
-            if (needsReplay || !saver.saveAndLog(offset, data)) {
+            if (needsReplay || !saver.saveAndLog(offset, data, flushedEpoch)) {
                 return false;
             }
             writes.incrementAndGet();
@@ -174,8 +179,10 @@ final class LoggedWrites {
 
     /// Flushes only the image.
     void flushImage() throws BlockException {
+        ClusterBitmap epoch = journal.chain().saved();
         try {
             image.flush();
+            flushedEpoch = epoch;
         } catch (BlockException e) {
             if (!log.isEmpty()) {
                 needsReplay = true;

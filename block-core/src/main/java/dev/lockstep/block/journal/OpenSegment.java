@@ -5,7 +5,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.CopyBuffers;
 import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
@@ -194,7 +193,7 @@ public final class OpenSegment implements Segment, Closeable {
         List<JournalEntry> all = new ArrayList<>(List.of(new JournalEntry(Kind.CONFIRMED, confirmed, from, 0)));
         all.addAll(entries);
         reserve(all.stream().mapToLong(JournalEntry::bytes).sum());
-        writeAtEnd(all);
+        JournalEntry.write(file.gate(), written, all);
         syncOrFail();
         publish(from + JournalEntry.HEADER_BYTES, entries);
         markDurable();
@@ -212,10 +211,9 @@ public final class OpenSegment implements Segment, Closeable {
     }
 
     /// Adds SAVED entries that are durable in the [RedoLog], within the space of [#reserve]. [#syncAppended] must
-    /// precede
-    /// any other change.
+    /// precede any other change.
     void appendLogged(List<JournalEntry> entries) throws BlockException {
-        writeAtEnd(entries);
+        JournalEntry.write(file.gate(), written, entries);
         publish(written, entries);
     }
 
@@ -241,23 +239,6 @@ public final class OpenSegment implements Segment, Closeable {
         markDurable();
     }
 
-    private void writeAtEnd(List<JournalEntry> entries) throws BlockException {
-        long at = written;
-        ByteBuffer pooled = CopyBuffers.take();
-        try {
-            ByteBuffer out = pooled.duplicate().order(ByteOrder.LITTLE_ENDIAN);
-            for (JournalEntry entry : entries) {
-                if (out.remaining() < entry.bytes()) {
-                    at = writeOut(at, out);
-                }
-                entry.put(out);
-            }
-            long _ = writeOut(at, out);
-        } finally {
-            CopyBuffers.giveBack(pooled);
-        }
-    }
-
     /// Shows readers the entries that have been written at a position.
     private void publish(long position, List<JournalEntry> entries) {
         long at = position;
@@ -279,20 +260,13 @@ public final class OpenSegment implements Segment, Closeable {
     }
 
     private void recordLength(long bytes) throws BlockException {
-        write(0, new JournalEntry(Kind.BEGIN, confirmed, bytes, 0));
+        JournalEntry.write(file.gate(), 0, List.of(new JournalEntry(Kind.BEGIN, confirmed, bytes, 0)));
     }
 
     private void syncOrFail() throws BlockException {
         hasFailed = true;
         file.sync();
         hasFailed = false;
-    }
-
-    private long writeOut(long position, ByteBuffer out) throws BlockException {
-        long end = position + out.position();
-        file.write(position, out.flip());
-        out.clear();
-        return end;
     }
 
     /// Whether [#append] may be called.

@@ -5,8 +5,6 @@ import static dev.lockstep.block.journal.SavedRun.CLUSTER_BYTES;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.block.CopyBuffers;
-import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.format.HostFile;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.JournalEntry.Kind;
@@ -14,7 +12,6 @@ import java.io.IOException;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.nio.ByteBuffer;
-import java.nio.ByteOrder;
 import java.nio.file.NoSuchFileException;
 import java.util.ArrayList;
 import java.util.List;
@@ -27,8 +24,7 @@ import org.jspecify.annotations.Nullable;
 /// [SnapshotJournal#exclusively], and any thread may call the other methods.
 ///
 /// The first page has a BEGIN entry: `number` is the log's ID, `other` its random *generation*, and `count` a number of
-/// slots that were durable. Each slot has a REDO entry, which counts only in its generation. A file of no bytes is an
-/// empty log.
+/// slots that were durable. Each slot has a REDO entry, which counts only in its generation.
 final class RedoLog {
     static final String FILE = "redo";
     static final int SLOTS = 127;
@@ -36,6 +32,9 @@ final class RedoLog {
     private static final int SLOT_BYTES = JournalEntry.HEADER_BYTES + 2 * CLUSTER_BYTES;
 
     static final long BYTES = position(SLOTS);
+
+    /// The size of a file that [#clear] has truncated. It has no whole slot. A size of 0 would hide common damage.
+    private static final long EMPTIED_BYTES = 2 * CLUSTER_BYTES;
 
     /// The overwrite of one cluster. Both buffers begin at index 0.
     record Change(long key, ByteBuffer before, ByteBuffer after) {
@@ -127,17 +126,19 @@ final class RedoLog {
         if (open == null || !hasSpaceFor(changes.size())) {
             return false;
         }
-        int slot = usedSlots;
+        List<JournalEntry> slots = new ArrayList<>();
+        for (Change change : changes) {
+            keys.add(change.key);
+            ByteBuffer both = ByteBuffer.allocate(2 * CLUSTER_BYTES)
+                    .put(change.before.duplicate())
+                    .put(change.after.duplicate());
+            slots.add(new JournalEntry(Kind.REDO, change.key, generation, 1, both.flip()));
+        }
+        int first = usedSlots;
         try {
-            for (Change change : changes) {
-                keys.add(change.key);
-                ByteBuffer both = ByteBuffer.allocate(2 * CLUSTER_BYTES)
-                        .put(change.before.duplicate())
-                        .put(change.after.duplicate());
-                write(open, position(slot++), new JournalEntry(Kind.REDO, change.key, generation, 1, both.flip()));
-            }
+            JournalEntry.write(open, position(first), slots);
             open.flush();
-            usedSlots = slot;
+            usedSlots = first + slots.size();
             writeHeader(open);
             return true;
         } catch (BlockException _) {
@@ -166,7 +167,7 @@ final class RedoLog {
     private void truncate() throws IOException {
         if (directory.namesIfPresent().contains(FILE)) {
             try (BlockDevice old = directory.open(FILE)) {
-                new Gate(old).resize(0);
+                new Gate(old).resize(EMPTIED_BYTES);
                 old.flush();
             }
         }
@@ -180,18 +181,7 @@ final class RedoLog {
     }
 
     private void writeHeader(BlockDevice open) throws BlockException {
-        write(open, 0, new JournalEntry(Kind.BEGIN, id, generation, usedSlots));
-    }
-
-    private static void write(BlockDevice open, long position, JournalEntry entry) throws BlockException {
-        ByteBuffer pooled = CopyBuffers.take();
-        try {
-            ByteBuffer out = pooled.duplicate().order(ByteOrder.LITTLE_ENDIAN);
-            entry.put(out);
-            open.write(position, out.flip(), WriteFlag.NONE);
-        } finally {
-            CopyBuffers.giveBack(pooled);
-        }
+        JournalEntry.write(open, 0, List.of(new JournalEntry(Kind.BEGIN, id, generation, usedSlots)));
     }
 
     /// Reads the file that an earlier process has left.
@@ -208,9 +198,12 @@ final class RedoLog {
     Contents read() throws IOException {
         try (Arena arena = Arena.ofConfined()) {
             MemorySegment map = directory.map(FILE, arena);
+            if (map.byteSize() == EMPTIED_BYTES) {
+                return new Contents(List.of(), true);
+            }
             JournalEntry header = JournalEntry.readable(map, 0);
             if (header == null || header.kind() != Kind.BEGIN || (id != 0 && header.number() != id)) {
-                return new Contents(List.of(), map.byteSize() == 0);
+                return new Contents(List.of(), false);
             }
             List<Change> changes = new ArrayList<>();
             boolean isComplete = map.byteSize() >= BYTES;

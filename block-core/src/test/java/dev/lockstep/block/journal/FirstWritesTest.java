@@ -17,6 +17,7 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.block.Slow;
 import dev.lockstep.block.WriteBatch;
 import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.Zeroes;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.filter.ResizableFilter;
 import java.io.IOException;
@@ -60,6 +61,9 @@ class FirstWritesTest {
         /// What the next sync leaves in the file before it fails.
         byte @Nullable [] afterFailedSync;
 
+        /// What the last sync has made durable, in a file of up to eight clusters.
+        byte[] synced = {};
+
         boolean isFull;
 
         Drive(BlockDevice file) {
@@ -83,7 +87,14 @@ class FirstWritesTest {
             if (isFull) {
                 throw new BlockException(Kind.NO_SPACE, "full");
             }
-            child.write(offset, source, flags);
+            // Recording the zeroes of each new log would make crash states many times as expensive.
+            ByteBuffer present = ByteBuffer.allocate(source.remaining());
+            child.read(offset, present.duplicate());
+            if (Zeroes.fill(source) && Zeroes.fill(present)) {
+                source.position(source.limit());
+            } else {
+                child.write(offset, source, flags);
+            }
         }
 
         @Override
@@ -96,6 +107,9 @@ class FirstWritesTest {
             }
             syncs.incrementAndGet();
             child.flush();
+            if (size() <= 8 * CLUSTER) {
+                synced = SnapshotHistory.read(this);
+            }
         }
     }
 
@@ -208,6 +222,29 @@ class FirstWritesTest {
     }
 
     @Test
+    void a_durable_write_over_data_that_a_cut_has_not_flushed_survives_a_power_cut() throws Exception {
+        Volume volume = new Volume(8, LOGGING);
+        volume.device.write(0, volume.change(0), WriteFlag.NONE);
+        volume.device.prepare("t");
+        assertTrue(volume.device.cut("t"));
+        volume.commit(0);
+        volume.image.write(0, ByteBuffer.wrap(volume.image.synced), WriteFlag.NONE);
+        volume.kill();
+        volume.check();
+    }
+
+    @Test
+    void a_write_that_fills_a_hole_in_part_needs_no_space_at_the_next_start() throws Exception {
+        Volume volume = new Volume(8, LOGGING);
+        volume.image.zero(CLUSTER, CLUSTER, WriteFlag.UNMAP);
+        Arrays.fill(volume.initial, CLUSTER, 2 * CLUSTER, (byte) 0);
+        volume.commit(0, ByteBuffer.wrap(volume.expected, 0, 2 * CLUSTER));
+        volume.image.isFull = true;
+        volume.kill();
+        volume.check();
+    }
+
+    @Test
     void failed_syncs_of_the_image_and_the_segment_lose_no_logged_write() throws Exception {
         Volume volume = new Volume(8, LOGGING);
         Drive segment = volume.files.getFirst();
@@ -245,13 +282,15 @@ class FirstWritesTest {
         volume.check();
     }
 
-    /// @param offset of the rot in the log, or -1 to delete it
+    /// @param offset of the rot in the log; -1 deletes the file, and -2 truncates it
     @ParameterizedTest
-    @ValueSource(ints = {-1, 8, 2 * CLUSTER, 4 * CLUSTER})
+    @ValueSource(ints = {-2, -1, 8, 2 * CLUSTER, 4 * CLUSTER})
     void a_damaged_log_puts_the_snapshots_in_doubt(int offset) throws Exception {
         Volume volume = new Volume(8, LOGGING);
         volume.commit(1, 2);
-        if (offset < 0) {
+        if (offset == -2) {
+            volume.files.getLast().resize(0);
+        } else if (offset == -1) {
             volume.directory.delete(RedoLog.FILE);
         } else {
             volume.files.getLast().zero(offset, 8, WriteFlag.NONE);
@@ -345,11 +384,13 @@ class FirstWritesTest {
                 durable = volume.initial.length;
             }
             case 4, 5 -> {
-                device.prepare(id);
-                assertTrue(device.cut(id));
-                snapshots.put(id, SnapshotHistory.read(device));
-                volume.commit(offset, data);
-                device.makeDurable(id);
+                if (device.list().stream().allMatch(Snapshot::durable)) {
+                    device.prepare(id);
+                    assertTrue(device.cut(id));
+                    snapshots.put(id, SnapshotHistory.read(device));
+                } else {
+                    device.makeDurable(device.list().getLast().id());
+                }
             }
             case 6 ->
                 device.delete(

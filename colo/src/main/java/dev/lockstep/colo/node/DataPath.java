@@ -302,6 +302,8 @@ final class DataPath implements AutoCloseable {
         try {
             damage.restore(reason);
             checksums.acceptChanges();
+            // The redo log must not be replayed after the resync has compared the image.
+            rawDisk.flush();
         } finally {
             disk.open();
         }
