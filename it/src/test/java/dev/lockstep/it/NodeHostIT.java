@@ -142,15 +142,28 @@ final class NodeHostIT {
         long stopped = System.nanoTime();
         until(() -> since(stopped).compareTo(heartbeatTimeout) > 0);
 
-        assertTrue(timeRestart(host).compareTo(heartbeatTimeout) < 0, "the lease expired while no replica ran");
-        assertTrue(timeRestart(host).compareTo(heartbeatTimeout) > 0, "the age of the host does not count");
+        assertTrue(timeRestart(host, 1).compareTo(heartbeatTimeout) < 0, "the lease expired while no replica ran");
+        assertTrue(timeRestart(host, 1).compareTo(heartbeatTimeout) > 0, "the age of the host does not count");
     }
 
-    /// Stops the only replica of `vm1` if it runs, starts it, and returns the time until it is the primary.
-    private Duration timeRestart(NodeHost host) throws Exception {
+    @Test
+    void a_replica_that_starts_late_still_waits_for_the_answer_of_another_member() throws Exception {
+        heartbeatTimeout = Duration.ofSeconds(2);
+        NodeHost host = hosts.getFirst();
+        startReplica(host, "vm1", members(2), UnaryOperator.identity()).failover(FailoverTo.LATEST, true);
+        host.stopReplica("vm1");
+        long stopped = System.nanoTime();
+        until(() -> since(stopped).compareTo(heartbeatTimeout) > 0);
+
+        Duration waited = timeRestart(host, 2);
+        assertTrue(waited.compareTo(heartbeatTimeout) > 0, "promoted after " + waited);
+    }
+
+    /// Stops a host's replica of `vm1` if it runs, starts it, and returns the time until it is the primary.
+    private Duration timeRestart(NodeHost host, int members) throws Exception {
         long begin = System.nanoTime();
         host.stopReplica("vm1");
-        ReplicaNode node = startReplica(host, "vm1", members(1), UnaryOperator.identity());
+        ReplicaNode node = startReplica(host, "vm1", members(members), UnaryOperator.identity());
         until(() -> node.status().role() == Role.PRIMARY);
         return since(begin);
     }

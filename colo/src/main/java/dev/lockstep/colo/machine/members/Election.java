@@ -295,8 +295,11 @@ final class Election {
                     t.node.recording.proposal.get().attempt().triedNanos() + Timing.PROBE_NANOS - t.peer.heardNanos);
         }
         if (!hasAllWrites(t.node) || !t.node.hasServed) {
+            // The time before this node's start counts only if all members answer, because it did not ask them then.
+            long downNanos = responders.size() < t.node.members.size() ? t.node.startedNanos - t.peer.heardNanos : 0;
             // A silent member may have later writes. If all have restarted, the last primary keeps the role.
             return timeout
+                    + Math.max(0, downNanos)
                     + (silent > 0 ? Timing.REJOIN_NANOS : 0)
                     + (record.primary().equals(t.name()) ? 0 : Timing.CLAIM_HEAD_START_NANOS);
         }

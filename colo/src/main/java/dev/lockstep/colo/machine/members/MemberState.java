@@ -53,6 +53,9 @@ public final class MemberState extends NodeState {
     /// When the disk was last written before this process started, by the clock of its host; 0 if that is unknown.
     final long modifiedMillis;
 
+    /// When this node began to run as a member.
+    final long startedNanos;
+
     /// Whether this process has been in a session or has been the primary, so that its disk has not been restored
     /// since.
     boolean hasServed;
@@ -75,6 +78,7 @@ public final class MemberState extends NodeState {
                 decision instanceof StartDecision.Follow follow ? follow.state() : State.WAITING,
                 stored,
                 nanos);
+        startedNanos = nanos;
         boolean tampered = Stamps.mayBeTampered(stored);
         modifiedMillis = tampered ? Recency.SUSPECT : stored.modifiedMillis();
         lastSynced = lastSynced.filter(_ -> !tampered);
@@ -86,6 +90,7 @@ public final class MemberState extends NodeState {
     /// Creates the state of a pair's node that is about to adopt its first membership record.
     public MemberState(NodeState pair) {
         super(pair);
+        startedNanos = tickedNanos;
         modifiedMillis = 0;
         hasServed = pair.role == Role.PRIMARY || pair.peer.everHeard;
         membership = Optional.empty();
