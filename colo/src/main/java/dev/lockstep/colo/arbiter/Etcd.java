@@ -162,7 +162,7 @@ public final class Etcd implements EtcdClient {
         return response.path("header").path("revision").asLong();
     }
 
-    /// Watches a prefix on the member that responded last, and passes each result to `results`. Blocks until the
+    /// Watches a prefix on the preferred member, and passes each result to `results`. Blocks until the
     /// stream ends, which it reports as a failure, or until the thread is interrupted.
     void watch(String prefix, long firstRevision, WatchResults results) throws IOException, InterruptedException {
         ObjectNode request = Json.object();
@@ -216,6 +216,8 @@ public final class Etcd implements EtcdClient {
     }
 
     private <T> T onAnyMember(MemberCall<T> call) throws IOException, InterruptedException {
+        session.takeDueProbe()
+                .ifPresent(member -> Thread.ofVirtual().name("etcd-probe").start(() -> probe(member)));
         calls.acquire();
         try {
             return tryMembers(call);
@@ -224,12 +226,25 @@ public final class Etcd implements EtcdClient {
         }
     }
 
+    /// Prefers a member if it serves a linearizable read.
+    private void probe(Address member) {
+        try {
+            long _ = revision(call(member, "kv/range", Json.object().put("key", encode(SharedEtcd.PREFIX))));
+            session.prefer(member);
+        } catch (IOException | InterruptedException | IllegalArgumentException _) {
+            // The requests stay with the member that serves them.
+        }
+    }
+
     private <T> T tryMembers(MemberCall<T> call) throws IOException, InterruptedException {
         StringJoiner reasons = new StringJoiner("; ");
         for (Address member : session.candidates()) {
             try {
                 T result = call.call(member);
-                session.prefer(member);
+                // A request that was in flight during a probe must not undo its outcome.
+                if (reasons.length() > 0) {
+                    session.prefer(member);
+                }
                 return result;
             } catch (IOException | IllegalArgumentException e) {
                 reasons.add("etcd at %s: %s".formatted(member, reason(e)));

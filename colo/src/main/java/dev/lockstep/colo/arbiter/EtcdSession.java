@@ -21,11 +21,13 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -36,9 +38,11 @@ final class EtcdSession implements AutoCloseable {
     private static final int ERROR_CHARS_MAX = 200;
     private static final int OK = 200;
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
+    private static final Duration PROBE_INTERVAL = Duration.ofSeconds(30);
 
     private final ArbiterOptions options;
     private final EtcdLogin login = new EtcdLogin();
+    private final AtomicLong probeDueNanos = new AtomicLong(System.nanoTime());
 
     /// Replaced only when the certificates change. A replaced client completes its requests, and ends when it is
     /// garbage.
@@ -50,7 +54,7 @@ final class EtcdSession implements AutoCloseable {
     /// The addresses that replace the configured ones; empty if there are none.
     private volatile List<Address> updated = List.of();
 
-    /// The member that responded last.
+    /// The member that is tried first.
     private volatile Address preferred;
 
     /// @throws IOException if the certificates cannot be read, or cannot be valid for a member's name
@@ -119,6 +123,17 @@ final class EtcdSession implements AutoCloseable {
         preferred = member;
     }
 
+    /// Returns the first configured member, at most once in 30 s, if it is still a member and another one is in use.
+    Optional<Address> takeDueProbe() {
+        Address first = options.members().getFirst();
+        long due = probeDueNanos.get();
+        long now = System.nanoTime();
+        boolean isDue = !first.equals(preferred) && now - due >= 0 && members().contains(first);
+        return isDue && probeDueNanos.compareAndSet(due, now + PROBE_INTERVAL.toNanos())
+                ? Optional.of(first)
+                : Optional.empty();
+    }
+
     /// Calls the method at `/v3/METHOD`. If the token is rejected, it obtains another and repeats the call.
     ///
     /// @param timeout the limit for one request, from connecting to the last byte of the response
@@ -148,7 +163,7 @@ final class EtcdSession implements AutoCloseable {
         return send(HttpRequest.newBuilder(uri(member, path)), timeout);
     }
 
-    /// Opens a watch on the member that responded last.
+    /// Opens a watch on the preferred member.
     InputStream watch(ObjectNode request) throws IOException, InterruptedException {
         HttpRequest watch = post(preferred, "watch", request, login.token())
                 // A member that has lost its leader then ends the stream.

@@ -18,7 +18,7 @@ import org.jspecify.annotations.Nullable;
 ///
 /// With more than one node it follows all records through one watch, so an idle node sends etcd nothing. Thread-safe.
 final class SharedEtcd implements EtcdMirror.Listener {
-    private static final String PREFIX = "lockstep/";
+    static final String PREFIX = "lockstep/";
 
     /// How long the outcome of a health check applies.
     private static final long HEALTH_NANOS = TimeUnit.SECONDS.toNanos(2);

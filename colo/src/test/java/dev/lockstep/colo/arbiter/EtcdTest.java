@@ -1,10 +1,13 @@
 package dev.lockstep.colo.arbiter;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.awaitility.Awaitility.await;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpHandler;
 import com.sun.net.httpserver.HttpServer;
 import dev.lockstep.block.Slow;
@@ -15,6 +18,9 @@ import java.net.Socket;
 import java.net.http.HttpClient;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -64,10 +70,60 @@ class EtcdTest {
         }
     }
 
-    private static void assertPingFails(String reason, HttpHandler handler) throws IOException {
+    @Test
+    void requests_return_to_the_first_member_without_waiting_for_it() throws Exception {
+        BlockingQueue<HttpExchange> held = new LinkedBlockingQueue<>();
+        AtomicReference<HttpHandler> behaviour = new AtomicReference<>(HttpExchange::close);
+        HttpServer first = serve(exchange -> behaviour.get().handle(exchange));
+        HttpServer second = serve(exchange -> respond(exchange, 2));
+        String members = "etcd://127.0.0.1:%d,127.0.0.1:%d"
+                .formatted(first.getAddress().getPort(), second.getAddress().getPort());
+        try (Etcd etcd = Etcd.open(ArbiterOptions.parse(members, null, null, null), Duration.ofMinutes(1))) {
+            assertEquals(2, etcd.list("keys/").revision());
+            behaviour.set(held::add);
+            assertEquals(2, etcd.list("keys/").revision());
+            await().until(() -> !held.isEmpty());
+            assertEquals(2, etcd.list("keys/").revision());
+
+            behaviour.set(exchange -> respond(exchange, 1));
+            respond(held.remove(), 1);
+            await().until(() -> etcd.list("keys/").revision() == 1);
+        } finally {
+            first.stop(0);
+            second.stop(0);
+        }
+    }
+
+    @Test
+    void the_first_member_is_probed_rarely_and_not_after_its_removal() throws IOException {
+        ArbiterOptions options = ArbiterOptions.parse("etcd://127.0.0.1:1,127.0.0.1:2", null, null, null);
+        try (EtcdSession session = new EtcdSession(options)) {
+            session.prefer(options.members().getLast());
+            session.updateMembers(options.members().subList(1, 2));
+            assertTrue(session.takeDueProbe().isEmpty());
+            session.updateMembers(options.members());
+            assertEquals(options.members().getFirst(), session.takeDueProbe().orElseThrow());
+            assertTrue(session.takeDueProbe().isEmpty());
+        }
+    }
+
+    private static void respond(HttpExchange exchange, int revision) throws IOException {
+        try (exchange) {
+            exchange.sendResponseHeaders(200, 0);
+            exchange.getResponseBody()
+                    .write("{\"header\":{\"revision\":%d}}".formatted(revision).getBytes(UTF_8));
+        }
+    }
+
+    private static HttpServer serve(HttpHandler handler) throws IOException {
         HttpServer server =
                 HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0, "/", handler);
         server.start();
+        return server;
+    }
+
+    private static void assertPingFails(String reason, HttpHandler handler) throws IOException {
+        HttpServer server = serve(handler);
         String members = "etcd://127.0.0.1:" + server.getAddress().getPort();
         try (Arbiter arbiter = new EtcdArbiter(ArbiterOptions.parse(members, null, null, null))) {
             await().untilAsserted(() -> assertFails(reason, arbiter::ping));
