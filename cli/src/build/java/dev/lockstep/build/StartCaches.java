@@ -30,7 +30,7 @@ import java.util.stream.Stream;
 ///
 /// Maven, `train-caches` and `./package` run this source file: `java StartCaches.java CLI`, with the
 /// directory of the module `cli`. The caches are `CLI/target/start/*.aot`. The exit status is 1 if one
-/// is missing; the program then only starts more slowly.
+/// is missing or incomplete; the program then only starts more slowly.
 ///
 /// The JVM does not detect a cache built from other jars of the same names. A build therefore deletes
 /// `target/start` before it replaces a jar. Unfinished caches are in a subdirectory with a unique name,
@@ -98,18 +98,19 @@ final class StartCaches {
     /// Three hosts of a cluster, which `Rehearsal` runs without etcd. They also answer the queries of [#MONITOR].
     private static final String HOSTS = "hosts @x.nbd @x.qmp @y.nbd @y.qmp @z.nbd @z.qmp";
 
+    /// A run ends at its first failure, so the commands that need the cluster are last.
     private static final List<String> MONITOR = List.of(
             "--help",
             "--version",
-            "volume list --monitor unix:host0.control",
-            "volume list --json --monitor unix:host0.control",
-            "guest list --monitor unix:host0.control",
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=base snapshot-file=mid snapshot-node-name=mid",
             "ctl --monitor unix:qmp blockdev-snapshot-sync node-name=mid snapshot-file=top snapshot-node-name=top",
             "ctl --monitor unix:qmp block-commit job-id=job device=top top-node=mid",
             "ctl --monitor unix:qmp query-named-block-nodes",
             "colo status --monitor @a.qmp --tls-psk keys",
-            "colo status --json --monitor @a.qmp --tls-psk keys");
+            "colo status --json --monitor @a.qmp --tls-psk keys",
+            "volume list --monitor unix:host0.control",
+            "volume list --json --monitor unix:host0.control",
+            "guest list --monitor unix:host0.control");
 
     private static final List<String> BACKUP = List.of(
             "backup run --monitor unix:qmp --disk saved --repo repository",
@@ -216,6 +217,14 @@ final class StartCaches {
         keep("nbd", server);
         keep("pair", node);
         await(peer);
+        if (!Files.exists(directory.resolve("hosts.done"))) {
+            System.out.println("pair: the training of the cluster is incomplete, see pair.log");
+            complete = false;
+        }
+        if (profiling.isEmpty()) {
+            // The launcher then repeats the training, with the profiles.
+            Files.writeString(target.resolve("pending"), "");
+        }
     }
 
     /// Sends SIGTERM. [Process#destroy] would also close the standard input, which halts a training run.

@@ -2,6 +2,9 @@ package dev.lockstep.cli;
 
 import dev.lockstep.cli.cluster.ClusterRehearsal;
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
 import java.util.regex.Pattern;
 
@@ -10,6 +13,9 @@ import java.util.regex.Pattern;
 /// word. The pseudo-command `hosts ADDRESS...` runs a [ClusterRehearsal].
 final class Rehearsal {
     private static final Pattern SPACE = Pattern.compile(" ");
+
+    /// Half of the time for which `StartCaches` waits for the next command's socket.
+    private static final Duration CLUSTER_TIMEOUT = Duration.ofMinutes(5);
 
     private Rehearsal() {}
 
@@ -23,19 +29,22 @@ final class Rehearsal {
         Runtime.getRuntime().halt(1);
     }
 
-    private static void rehearseCluster(List<String> addresses) throws IOException, InterruptedException {
+    /// Creates the file `hosts.done` on success. A cluster that fails or hangs does not stop the later commands.
+    private static void rehearseCluster(List<String> addresses) throws InterruptedException {
         var _ = Main.commandLine("cluster", "serve");
-        ClusterRehearsal cluster = new ClusterRehearsal(addresses);
-        try {
-            cluster.run(Boolean.getBoolean("lockstep.profiled"));
-        } catch (IOException e) {
-            // On a busy machine the hosts can time out. The cache then only lacks some classes.
-            System.err.println("the training of the cluster is incomplete: " + e.getMessage());
-        }
+        Thread cluster = Thread.ofPlatform().daemon().start(() -> {
+            try {
+                new ClusterRehearsal(addresses).run(Boolean.getBoolean("lockstep.profiled"));
+                Files.createFile(Path.of("hosts.done"));
+            } catch (IOException | InterruptedException | RuntimeException e) {
+                System.err.println("the training of the cluster is incomplete: " + e);
+            }
+        });
+        boolean _ = cluster.join(CLUSTER_TIMEOUT);
     }
 
     /// Runs the commands in order. The last one runs through [Main#main] and ends the process.
-    public static void main(String[] commands) throws IOException, InterruptedException {
+    public static void main(String[] commands) throws InterruptedException {
         Thread _ = Thread.ofPlatform().daemon().start(Rehearsal::haltAtEndOfInput);
         for (int at = 0; at < commands.length; at++) {
             String[] words = SPACE.splitAsStream(commands[at])
