@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.catalog;
 
+import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.block.filter.throttle.Rate;
 import java.util.HashSet;
 import java.util.Objects;
@@ -14,14 +15,20 @@ import org.jspecify.annotations.Nullable;
 ///     for none
 /// @param movedFrom the hosts from which `volume move` has taken a replica. Rebalancing returns none to them
 /// @param movedTo the hosts that `volume move` has named as the target. Rebalancing leaves their replicas
+/// @param driveClass the class of the drives that store its replicas; empty for any drive
 ///
 /// @hidden
 public record VolumeSettings(
-        long iops, long bytesPerSecond, String placedFor, Set<String> movedFrom, Set<String> movedTo) {
+        long iops,
+        long bytesPerSecond,
+        String placedFor,
+        Set<String> movedFrom,
+        Set<String> movedTo,
+        @JsonInclude(JsonInclude.Include.NON_EMPTY) String driveClass) {
     /// The start of the keys, relative to the catalog. The volume's ID follows.
     static final String PREFIX = "volume-settings/";
 
-    public static final VolumeSettings DEFAULT = new VolumeSettings(0, 0, "", Set.of(), Set.of());
+    public static final VolumeSettings DEFAULT = new VolumeSettings(0, 0, "", Set.of(), Set.of(), "");
 
     /// Below these limits, a guest's requests would time out in the queue.
     private static final long IOPS_MIN = 10;
@@ -32,6 +39,10 @@ public record VolumeSettings(
         Objects.requireNonNull(placedFor);
         movedFrom = Sorted.copyOf(Objects.requireNonNullElse(movedFrom, Set.of()));
         movedTo = Sorted.copyOf(Objects.requireNonNullElse(movedTo, Set.of()));
+        driveClass = Objects.requireNonNullElse(driveClass, "");
+        if (!driveClass.isEmpty()) {
+            Names.checkLabel("drive class", driveClass);
+        }
         if (iops != 0 && (iops < IOPS_MIN || iops > Rate.MAX)) {
             throw new IllegalArgumentException("--iops must be between 10 and 10^15, or 0 for no limit");
         }
@@ -57,11 +68,16 @@ public record VolumeSettings(
                 Objects.requireNonNullElse(nextBytesPerSecond, bytesPerSecond),
                 placedFor,
                 movedFrom,
-                movedTo);
+                movedTo,
+                driveClass);
     }
 
     public VolumeSettings withPlacedFor(String host) {
-        return new VolumeSettings(iops, bytesPerSecond, host, movedFrom, movedTo);
+        return new VolumeSettings(iops, bytesPerSecond, host, movedFrom, movedTo, driveClass);
+    }
+
+    public VolumeSettings withDriveClass(String next) {
+        return new VolumeSettings(iops, bytesPerSecond, placedFor, movedFrom, movedTo, next);
     }
 
     /// Returns the settings after an operator's move.
@@ -76,7 +92,7 @@ public record VolumeSettings(
             sources.remove(to);
             targets.add(to);
         }
-        return new VolumeSettings(iops, bytesPerSecond, placedFor, sources, targets);
+        return new VolumeSettings(iops, bytesPerSecond, placedFor, sources, targets, driveClass);
     }
 
     /// Adds these settings of a volume to an edit, unless the catalog has them.
