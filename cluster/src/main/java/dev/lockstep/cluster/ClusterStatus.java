@@ -67,6 +67,11 @@ public record ClusterStatus(
         return volumes.stream().flatMap(it -> Stream.ofNullable(it.io())).reduce(IoRates.IDLE, IoRates::plus);
     }
 
+    /// Returns the hosts without the witnesses.
+    public List<HostStatus> storageHosts() {
+        return hosts.stream().filter(it -> !it.witness()).toList();
+    }
+
     /// The status of a host that has not been removed.
     ///
     /// @param online whether its service responds
@@ -75,6 +80,7 @@ public record ClusterStatus(
     /// @param freeBytes the free space of the pool's file system; 0 if unknown
     /// @param provisionedBytes the sum of its replicas' sizes
     /// @param replicas how many volumes have it as a member, or are to
+    /// @param witness whether it has neither replicas nor guests; its capacity is then 0
     /// @param leased whether it holds its lease in etcd, without which it receives no replicas
     /// @param version the version of Lockstep that it runs, or ran last; null if that release does not publish it
     /// @param format the newest catalog format that this version supports
@@ -94,6 +100,7 @@ public record ClusterStatus(
             long provisionedBytes,
             int replicas,
             int primaries,
+            boolean witness,
             boolean leased,
             @Nullable String version,
             int format,

@@ -1,6 +1,8 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.UsageError;
+import dev.lockstep.cluster.catalog.HostRecord;
 import picocli.CommandLine.Option;
 
 /// The properties of a host by which replicas are placed.
@@ -20,6 +22,12 @@ final class PlacementOptions {
                             + " size of the pool. Default: a new replica must fit into the pool's free space.")
     private Converters.Bytes capacity = new Converters.Bytes(0);
 
+    @Option(
+            names = "--witness",
+            description =
+                    "Place neither replicas nor guests on this host. As the third member of etcd, it lets two storage hosts fail over.")
+    private boolean witness;
+
     /// Returns the zone; empty for none.
     String zone() {
         return zone;
@@ -27,6 +35,9 @@ final class PlacementOptions {
 
     /// Returns the limit; 0 for none.
     long capacityBytes() {
-        return capacity.count();
+        if (witness && capacity.count() != 0) {
+            throw new UsageError("a witness stores no replicas; omit either --witness or --capacity");
+        }
+        return witness ? HostRecord.WITNESS_CAPACITY : capacity.count();
     }
 }

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.access.KeyRing;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.setup.HostSettings;
 import dev.lockstep.cluster.setup.ManagedEtcd;
 import dev.lockstep.cluster.setup.SystemServices;
@@ -163,7 +164,9 @@ final class SetupOptions {
         }
         Path usualPool = (host.isService() ? SystemServices.DATA : directory).resolve("pool");
         options.put("--pool", (pool == null ? usualPool : pool.toAbsolutePath().normalize()).toString());
-        if (placement.capacityBytes() != 0) {
+        if (placement.capacityBytes() == HostRecord.WITNESS_CAPACITY) {
+            options.put("--witness", "true");
+        } else if (placement.capacityBytes() != 0) {
             options.put("--capacity", Long.toString(placement.capacityBytes()));
         }
         Path sockets = host.isService() ? SystemServices.SOCKETS : directory;

@@ -182,6 +182,7 @@ public final class StatusText {
 
     private static String state(ClusterStatus.HostStatus host) {
         return (host.online() ? "online" : "offline")
+                + (host.witness() ? ", witness" : "")
                 + (host.mode() == HostRecord.Mode.ACTIVE ? "" : ", " + host.mode());
     }
 

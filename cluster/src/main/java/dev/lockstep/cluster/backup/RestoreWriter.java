@@ -82,7 +82,7 @@ final class RestoreWriter {
             plan = space.check(client, true, progress);
         }
         plan.ifPresent(it -> it.warnings().forEach(warning -> progress.accept("warning: " + warning)));
-        long available = settings.cluster().hosts().stream()
+        long available = settings.cluster().storageHosts().stream()
                 .filter(it -> it.online() && it.mode() == HostRecord.Mode.ACTIVE)
                 .count();
         for (RestorePart part : parts) {
@@ -131,7 +131,7 @@ final class RestoreWriter {
     }
 
     private int replicas(RestorePart part) {
-        int hosts = settings.cluster().hosts().size();
+        int hosts = settings.cluster().storageHosts().size();
         return Math.min(hosts, savedReplicas(part) > 0 ? savedReplicas(part) : VolumeRecord.defaultReplicas(hosts));
     }
 

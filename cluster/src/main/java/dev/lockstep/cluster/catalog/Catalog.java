@@ -264,6 +264,17 @@ public final class Catalog {
         return presentHosts(_ -> true);
     }
 
+    /// Returns the hosts that have not been removed, without the witnesses.
+    public List<HostRecord> storageHosts() {
+        return presentHosts().stream().filter(it -> !it.isWitness()).toList();
+    }
+
+    public boolean isWitness(String host) {
+        return Optional.ofNullable(hosts().get(host))
+                .filter(HostRecord::isWitness)
+                .isPresent();
+    }
+
     /// Returns the hosts that have not been removed, and whose names are chosen.
     public List<HostRecord> presentHosts(Predicate<String> chosen) {
         return hosts.values().stream()

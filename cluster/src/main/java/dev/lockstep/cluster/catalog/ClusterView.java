@@ -69,6 +69,11 @@ public record ClusterView(
         return known == null ? HostRecord.Mode.REMOVED : known.mode();
     }
 
+    /// Whether a host's replicas move away, because it is evacuated or has become a witness.
+    public boolean isVacated(String host) {
+        return mode(host) == HostRecord.Mode.EVACUATED || catalog.isWitness(host);
+    }
+
     public boolean isRemoved(String host) {
         return mode(host) == HostRecord.Mode.REMOVED;
     }

@@ -16,6 +16,9 @@ import java.util.Objects;
 ///
 /// @hidden
 public record HostRecord(String name, String zone, String listen, String monitor, long capacityBytes, Mode mode) {
+    /// The capacity that marks a witness. No replica fits into it, so hosts of every release place none there.
+    public static final long WITNESS_CAPACITY = 1;
+
     /// What the operator has requested for a host.
     public enum Mode {
         ACTIVE,
@@ -43,6 +46,11 @@ public record HostRecord(String name, String zone, String listen, String monitor
         if (capacityBytes < 0) {
             throw new IllegalArgumentException("--capacity must not be negative");
         }
+    }
+
+    /// Whether the host only takes part in decisions, and has neither replicas nor guests.
+    public boolean isWitness() {
+        return capacityBytes == WITNESS_CAPACITY;
     }
 
     /// Returns the host as a member of a volume.

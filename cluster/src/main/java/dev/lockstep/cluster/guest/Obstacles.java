@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 /// What keeps a guest from moving, according to its [LocalState], its [HostLimit] and the [Readiness] of each host.
 ///
 /// @param hosts the other hosts that must not take the guest, each with a sentence that gives the reason
-/// @param misplaced whether its own host is outside its limit
+/// @param misplaced whether its own host is outside its limit, or a witness
 /// @param notes the messages for the guest's status
 record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes) {
     /// The remedies of the notes that end with the instance. Its host removes them only after the stop is recorded.
@@ -30,14 +30,13 @@ record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes)
 
     static Obstacles of(ClusterView view, Guest guest) {
         Optional<HostLimit> limit = HostLimit.of(view, guest);
-        Predicate<String> allowed =
-                host -> limit.map(it -> it.hosts().contains(host)).orElse(true);
+        Predicate<String> allowed = host -> prohibition(view, limit, host).isEmpty();
         List<String> others = view.catalog().presentNames(it -> !it.equals(guest.host()));
         Map<String, String> hosts = new TreeMap<>();
         for (String host : others) {
-            (allowed.test(host)
-                            ? exclusion(view, guest, host)
-                            : limit.map(it -> it.note().text()))
+            prohibition(view, limit, host)
+                    .map(Note::text)
+                    .or(() -> exclusion(view, guest, host))
                     .ifPresent(it -> hosts.put(host, it));
         }
         boolean misplaced = !allowed.test(guest.host());
@@ -51,7 +50,7 @@ record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes)
                     .ifPresent(it -> notes.add(covered && hosts.containsKey(host) ? it.asNotice() : it));
         }
         if (misplaced && guest.phase() != Guest.Phase.OFF && !spare.isEmpty()) {
-            Note cause = limit.orElseThrow().note();
+            Note cause = prohibition(view, limit, guest.host()).orElseThrow();
             notes.add(Note.of(
                     "it has yet to leave %s: %s".formatted(guest.host(), cause),
                     Advice.WAIT,
@@ -77,6 +76,13 @@ record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes)
                 .presentNames(it -> Feature.AWAITED_CHANGES.isOn(view, it))
                 .forEach(it -> notes.addAll(keptDefinitions(view, guest, it)));
         return new Obstacles(hosts, misplaced, notes);
+    }
+
+    /// Returns why a guest may not run on a host, whatever that host provides.
+    private static Optional<Note> prohibition(ClusterView view, Optional<HostLimit> limit, String host) {
+        return view.catalog().isWitness(host)
+                ? Optional.of(Advice.to(Action.ADD_HOST).note(host + " is a witness, which runs no guests"))
+                : limit.filter(it -> !it.hosts().contains(host)).map(HostLimit::note);
     }
 
     private static List<Note> keptDefinitions(ClusterView view, Guest guest, String host) {

@@ -69,6 +69,9 @@ final class PolicyChange {
                 throw new IOException(
                         "there is no host %s; see `lockstep cluster status`".formatted(Names.quote(host)));
             }
+            if (view.catalog().isWitness(host)) {
+                throw new IOException("%s is a witness, which runs no guests; omit it from --hosts".formatted(host));
+            }
         }
         LocalState state = LocalState.of(view, guest);
         if (state.pinsGuest() && !hosts.contains(state.host())) {

@@ -42,7 +42,7 @@ public final class Maintenance {
         for (VolumeRecord volume : volumesOf(view, host)) {
             // Hosts that are being emptied already need their replacements first.
             List<String> staying = new ArrayList<>(volume.hosts());
-            staying.removeIf(it -> it.equals(host) || view.mode(it) == HostRecord.Mode.EVACUATED);
+            staying.removeIf(it -> it.equals(host) || view.isVacated(it));
             VolumeRecord trial = volume;
             while (volume.hosts().contains(host) && staying.size() < volume.replicas()) {
                 Optional<String> target = placement.choose(trial, staying);

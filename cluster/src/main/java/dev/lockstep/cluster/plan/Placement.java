@@ -59,6 +59,9 @@ public final class Placement {
 
     /// Returns why a host cannot receive a replica of a volume, as a clause that names it.
     public Optional<String> obstacle(HostRecord host, VolumeRecord volume) {
+        if (host.isWitness()) {
+            return Optional.of(host.name() + " is a witness");
+        }
         if (host.mode() != HostRecord.Mode.ACTIVE) {
             return Optional.of(host.name() + " is " + host.mode());
         }

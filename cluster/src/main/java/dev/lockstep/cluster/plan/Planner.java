@@ -3,7 +3,6 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.RebalanceMove;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -223,7 +222,7 @@ public final class Planner {
         Presence presence = view.online().get(host);
         return lost.contains(host)
                 || view.isRemoved(host)
-                || view.mode(host) == HostRecord.Mode.EVACUATED
+                || view.isVacated(host)
                 || (presence != null && presence.failedVolumes().contains(volume.id()));
     }
 

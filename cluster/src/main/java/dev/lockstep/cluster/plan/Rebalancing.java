@@ -82,7 +82,7 @@ public final class Rebalancing {
                 && RebalanceSettings.of(view.catalog()).enabled()
                 && Feature.REBALANCING.obstacle(view).isEmpty()
                 && Reachability.isIntact(view)
-                && view.catalog().presentHosts().stream().allMatch(host -> isSteady(view, host))
+                && view.catalog().storageHosts().stream().allMatch(host -> isSteady(view, host))
                 && !Planner.isCopying(view);
     }
 
@@ -117,7 +117,7 @@ public final class Rebalancing {
     }
 
     private static Stream<HostRecord> activeHosts(ClusterView view) {
-        return view.catalog().presentHosts().stream().filter(host -> host.mode() == HostRecord.Mode.ACTIVE);
+        return view.catalog().storageHosts().stream().filter(host -> host.mode() == HostRecord.Mode.ACTIVE);
     }
 
     /// A replica stays on the host of its guest, and where an operator has put it.

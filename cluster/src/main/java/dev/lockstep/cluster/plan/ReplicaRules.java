@@ -103,7 +103,7 @@ public final class ReplicaRules {
         boolean awaitsThird = volume.replicas() > 2
                 && established.size() == 2
                 && (volume.origin() == null || volume.hosts().size() == 2)
-                && view.catalog().presentHosts().size() > 2;
+                && view.catalog().storageHosts().size() > 2;
         return switch (membership.minReplicas()) {
             case 0 ->
                 awaitsThird

@@ -101,7 +101,7 @@ public record MediaVolumes(ClusterClient client, Network network, Consumer<Strin
         ClusterStatus cluster = client.status();
         for (VolumeStatus volume : candidates(cluster, sha256)) {
             if (isIntact(volume)) {
-                int hosts = cluster.hosts().size();
+                int hosts = cluster.storageHosts().size();
                 raiseReplicas(volume, Math.min(hosts, replicas == 0 ? VolumeRecord.defaultReplicas(hosts) : replicas));
                 return Optional.of(volume.name());
             }

@@ -312,7 +312,8 @@ public final class ScheduleIndex {
                         && Feature.SCHEDULES.isOn(view, it))
                 .toList();
         List<String> active = candidates.stream()
-                .filter(it -> view.mode(it) == HostRecord.Mode.ACTIVE)
+                .filter(it -> view.mode(it) == HostRecord.Mode.ACTIVE
+                        && !view.catalog().isWitness(it))
                 .toList();
         List<String> hosts = active.isEmpty() ? candidates : active;
         return hosts.isEmpty()

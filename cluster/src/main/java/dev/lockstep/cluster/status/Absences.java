@@ -2,7 +2,6 @@ package dev.lockstep.cluster.status;
 
 import dev.lockstep.cluster.ClusterStatus.Absence;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.HostReport.Away;
 import dev.lockstep.cluster.plan.Planner;
@@ -69,7 +68,7 @@ final class Absences {
     }
 
     private Optional<Long> secondsUntilLost(String host) {
-        if (view.mode(host) == HostRecord.Mode.EVACUATED) {
+        if (view.isVacated(host)) {
             return Optional.of(0L);
         }
         return view.planner()

@@ -207,17 +207,19 @@ public final class StatusBuilder {
                 .count();
         RepairRecord repairs = RepairRecord.of(view.catalog(), host.name());
         HostVersion version = HostVersion.of(view, host.name());
+        long capacity = host.capacityBytes() > 0 || report == null ? host.capacityBytes() : report.totalBytes();
         return new ClusterStatus.HostStatus(
                 host.name(),
                 host.zone(),
                 host.monitor(),
                 report != null,
                 host.mode(),
-                host.capacityBytes() > 0 || report == null ? host.capacityBytes() : report.totalBytes(),
+                host.isWitness() ? 0 : capacity,
                 report == null ? 0 : report.freeBytes(),
                 placement.provisionedBytes(host.name()),
                 (int) replicas,
                 (int) primaries,
+                host.isWitness(),
                 view.isOnline(host.name()),
                 version.release(),
                 version.format(),
@@ -462,10 +464,9 @@ public final class StatusBuilder {
         List<Symptom> found = new ArrayList<>();
         Advice addHost = Advice.to(Action.ADD_HOST).onVolume(volume.name());
         boolean needsHost = volume.hosts().size() < volume.replicas()
-                || volume.hosts().stream()
-                        .anyMatch(host -> !reports.containsKey(host) || view.mode(host) == HostRecord.Mode.EVACUATED);
+                || volume.hosts().stream().anyMatch(host -> !reports.containsKey(host) || view.isVacated(host));
         if (needsHost && view.isCurrent() && placement.choose(volume, List.of()).isEmpty()) {
-            Stream<Advice> resume = view.catalog().presentHosts().stream()
+            Stream<Advice> resume = view.catalog().storageHosts().stream()
                     .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
                     .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
             found.add(new Symptom(
@@ -480,10 +481,10 @@ public final class StatusBuilder {
         if (!sharing.isEmpty()) {
             String text = "the replicas on %s share a zone".formatted(String.join(" and ", sharing));
             Note note = Note.of(text, move(volume, sharing.getLast()), addHost);
-            boolean hasFreeZone = !view.catalog()
-                    .presentNames(
-                            host -> !volume.hosts().contains(host) && placement.neighbours(host, volume.hosts()) == 0)
-                    .isEmpty();
+            boolean hasFreeZone = view.catalog().storageHosts().stream()
+                    .map(HostRecord::name)
+                    .anyMatch(
+                            host -> !volume.hosts().contains(host) && placement.neighbours(host, volume.hosts()) == 0);
             found.add(new Symptom(ProblemKind.SHARED_ZONE, hasFreeZone ? note : note.asNotice()));
         }
         return found;

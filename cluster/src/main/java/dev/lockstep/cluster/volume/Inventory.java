@@ -90,9 +90,9 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
                             .filter(it -> it.name().startsWith(query.prefix()))
                             .map(it -> describe(view, it))
                             .toList(),
-                    view.catalog().presentHosts().stream()
+                    view.catalog().storageHosts().stream()
                             .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)),
-                    view.catalog().presentHosts().stream()
+                    view.catalog().storageHosts().stream()
                             .collect(Collectors.toMap(HostRecord::name, new Placement(view)::eventualRoomBytes)));
         });
     }

@@ -145,7 +145,7 @@ public record SpaceCommands(LocalHost host) {
         for (Demand demand : fresh) {
             long wanted = demand.replicas() > 0
                     ? demand.replicas()
-                    : VolumeRecord.defaultReplicas(view.catalog().presentHosts().size());
+                    : VolumeRecord.defaultReplicas(view.catalog().storageHosts().size());
             VolumeRecord empty = new VolumeRecord(
                     demand.name(),
                     Names.randomId(),

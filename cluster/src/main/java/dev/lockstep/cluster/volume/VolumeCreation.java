@@ -4,7 +4,6 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
-import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
@@ -123,7 +122,7 @@ public final class VolumeCreation implements AutoCloseable {
         }
         int count = replicas != null
                 ? replicas
-                : VolumeRecord.defaultReplicas(view.catalog().presentHosts().size());
+                : VolumeRecord.defaultReplicas(view.catalog().storageHosts().size());
         Placement placement = new Placement(view);
         placement.avoid(lackOfRoom);
         VolumeRecord volume = placement.fill(new VolumeRecord(
@@ -174,7 +173,10 @@ public final class VolumeCreation implements AutoCloseable {
         VolumeRecord.Origin origin = new VolumeRecord.Origin(host.name(), images);
         return begin(name, false, (view, id) -> {
             for (String member : images.keySet()) {
-                HostRecord _ = view.host(member);
+                if (view.host(member).isWitness()) {
+                    throw new IOException("%s is a witness, which stores no replicas; copy its image to another host"
+                            .formatted(member));
+                }
             }
             return new CatalogEdit()
                     .put(new VolumeRecord(

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
@@ -15,6 +16,7 @@ import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -66,6 +68,7 @@ public final class Site {
     private final NodeFabric nodes = new NodeFabric(topology);
     private final Hypervisors hypervisors;
     private final Map<String, SimulatedHost> hosts = new TreeMap<>();
+    private final Set<String> witnesses = new HashSet<>();
     private Interceptor interceptor = (_, _, _) -> {};
     private Consumer<VolumeRecord> deletions = _ -> {};
 
@@ -109,9 +112,14 @@ public final class Site {
 
     /// Runs a scenario on a new cluster with an etcd of its own. A failure has the end of the trace.
     public static void run(long seed, int hostCount, Scenario scenario) throws IOException {
+        run(seed, hostCount, false, scenario);
+    }
+
+    /// Runs a scenario on a new cluster, whose first three hosts may be the members of etcd.
+    public static void run(long seed, int hostCount, boolean runsEtcd, Scenario scenario) throws IOException {
         List<String> trace = new ArrayList<>();
         try (Scratch scratch = new Scratch()) {
-            Simulator.run(seed, trace::add, () -> scenario.run(new Site(scratch.path(), hostCount, false)));
+            Simulator.run(seed, trace::add, () -> scenario.run(new Site(scratch.path(), hostCount, runsEtcd)));
         } catch (AssertionError e) {
             throw new AssertionError(
                     e.getMessage() + "\n"
@@ -128,8 +136,22 @@ public final class Site {
         return host;
     }
 
+    /// Sets a host's option `--witness`, and restarts its service.
+    public void setWitness(String name, boolean witness) throws InterruptedException {
+        boolean _ = witness ? witnesses.add(name) : witnesses.remove(name);
+        host(name).stop();
+        host(name).start();
+        host(name).awaitStart();
+    }
+
     HostConfig configure(String host, Path pool) throws IOException {
-        return keys.config(host, pool, EXPORT, HEARTBEAT_TIMEOUT, REPLACE_AFTER);
+        return keys.config(
+                host,
+                pool,
+                witnesses.contains(host) ? HostRecord.WITNESS_CAPACITY : 0,
+                EXPORT,
+                HEARTBEAT_TIMEOUT,
+                REPLACE_AFTER);
     }
 
     public List<SimulatedHost> hosts() {

@@ -16,9 +16,10 @@ const free = ({poolBytes, freeBytes}) => poolBytes ? `${bytes(freeBytes)} free o
 const provisioned = host =>
   bytes(host.provisionedBytes) + (host.capacityBytes && host.capacityBytes !== host.poolBytes ? ` of ${bytes(host.capacityBytes)}` : '');
 
-const states = ({online, mode, absence, driveFailing}) => [
+const states = ({online, mode, witness, absence, driveFailing}) => [
   state(online ? 'online' : 'offline'),
   absence && [' ', online && [badge('bad', 'down'), ' '], html('span', 'muted', downtime(absence))],
+  witness && [' ', html('span', 'muted', 'witness')],
   mode !== 'active' && [' ', state(mode)],
   driveFailing && [' ', badge('warn', 'drive failing')]];
 

@@ -62,14 +62,20 @@ public final class SimulatedKeys {
 
     /// Returns the configuration that the service of a host reads when it starts. Its TCP addresses have the
     /// host's name.
-    public HostConfig config(String host, Path pool, Address export, Duration heartbeatTimeout, Duration replaceAfter)
+    public HostConfig config(
+            String host,
+            Path pool,
+            long capacityBytes,
+            Address export,
+            Duration heartbeatTimeout,
+            Duration replaceAfter)
             throws IOException {
         HostKeys keys = new HostKeys(files(host), new Installer(host));
         return new HostConfig(
                 host,
                 "",
                 pool,
-                0,
+                capacityBytes,
                 export,
                 new Address.Tcp(host, LISTEN_PORT),
                 new Address.Tcp(host, LISTEN_PORT + 1),

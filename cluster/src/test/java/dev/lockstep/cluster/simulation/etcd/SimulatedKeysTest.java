@@ -70,7 +70,12 @@ class SimulatedKeysTest {
         Host(String name, SimulatedEtcd etcd, SimulatedKeys keys) throws IOException, InterruptedException {
             this.keys = keys;
             HostConfig config = keys.config(
-                    name, directory.resolve("pool-" + name), new Address.Tcp(name, 1), Duration.ofSeconds(3), SETTLE);
+                    name,
+                    directory.resolve("pool-" + name),
+                    0,
+                    new Address.Tcp(name, 1),
+                    Duration.ofSeconds(3),
+                    SETTLE);
             DirectoryPool pool = new DirectoryPool(config.pool(), name);
             pool.initialize();
             QmpServer server = new QmpServer(BuildVersion.qmpVersion(), Time::now);

@@ -55,6 +55,28 @@ class GuestPlacementTest {
     }
 
     @Test
+    void a_guest_leaves_a_witness_and_never_fails_over_to_it() throws IOException {
+        GuestSite.runEmpty(site -> {
+            site.site.setWitness("alpha", true);
+            site.awaitHealthy();
+            var _ = site.ask(client -> client.create(VM, GuestSite.VOLUME_BYTES, 0));
+            site.alpha.libvirt().define(Domains.of(VM, Site.SOCKET, List.of(VM)).xml());
+            var _ = site.admit(VM);
+            site.awaitStatus(VM, it -> it.isRunning() && !it.host().equals("alpha"));
+            assertRejected("alpha is a witness", () -> site.migrate(VM, "alpha"));
+            assertRejected("alpha is a witness", () -> setHosts(site, "alpha", "bravo"));
+
+            for (int boots = 2; boots <= 3; boots++) {
+                site.awaitHealthy();
+                SimulatedHost lost = site.hostOf(VM);
+                lost.powerOff();
+                awaitOn(site, lost.equals(site.bravo) ? site.charlie : site.bravo, boots);
+                lost.start();
+            }
+        });
+    }
+
+    @Test
     void obstacles_need_attention_until_one_host_is_prepared() throws IOException {
         GuestSite.runEmpty(site -> {
             site.alpha.libvirt().setHugePages(64 << 20);
