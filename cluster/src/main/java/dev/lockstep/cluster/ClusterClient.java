@@ -3,6 +3,7 @@ package dev.lockstep.cluster;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.colo.PairTls;
@@ -202,6 +203,27 @@ public final class ClusterClient implements AutoCloseable {
     /// Removes a host. Unless forced, it is rejected while the host has replicas, which [#drain] moves away.
     public void remove(String host, boolean force) throws IOException, InterruptedException {
         Nothing _ = call(ClusterCalls.REMOVE, new ClusterCalls.Remove(host, force));
+    }
+
+    /// Adds a drive to a host.
+    ///
+    /// @param host null for the host of this connection
+    /// @param driveClass empty for none
+    public DriveRecord addDrive(@Nullable String host, String path, String driveClass, boolean force)
+            throws IOException, InterruptedException {
+        return call(DriveCalls.ADD, new DriveCalls.Add(host, path, driveClass, force));
+    }
+
+    /// Requests or cancels the removal of the drive with a path or an ID.
+    public DriveRecord removeDrive(@Nullable String host, String drive, boolean cancel)
+            throws IOException, InterruptedException {
+        return call(DriveCalls.REMOVE, new DriveCalls.Remove(host, drive, cancel));
+    }
+
+    /// Changes the class of the drive with a path or an ID.
+    public DriveRecord setDriveClass(@Nullable String host, String drive, String driveClass)
+            throws IOException, InterruptedException {
+        return call(DriveCalls.SET_CLASS, new DriveCalls.SetClass(host, drive, driveClass));
     }
 
     /// Returns the members of the etcd that `cluster init` has configured; none if the cluster uses another.

@@ -47,6 +47,8 @@ public enum Feature {
     UNFROZEN_RUNS("continuing without a freeze", 4),
     /// Earlier releases would ignore the log after a crash, so it is used only when the catalog's format excludes them.
     REDO_LOG("the redo log of snapshots", 4),
+    /// Earlier releases would create the replicas of other drives again in their pool.
+    DRIVES("using drives or their classes", 4),
     ;
 
     private final String description;

@@ -1,17 +1,19 @@
 package dev.lockstep.cluster.catalog;
 
+import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /// What a running host publishes under its lease. It is rewritten only after a significant change.
 ///
-/// @param freeBytes the free space of its pool, to within about 10 %; 0 if it is too full for new replicas
-/// @param poolFault why its pool cannot be used; null if it can
+/// @param freeBytes the free space of its emptiest drive, to within about 10 %; 0 if none takes new replicas
+/// @param poolFault why none of its drives can be used; null if one can
 /// @param failedVolumes the IDs of the volumes whose replica has not been running, has lacked space or has been cut off
 ///     from its primary for `replace-after`
 /// @param newerCatalog a version above etcd's if etcd lacks changes that the host has seen; otherwise 0
 /// @param version null if the host's release does not publish it
+/// @param drives by ID; empty if the host's release does not publish them
 ///
 /// @hidden
 public record Presence(
@@ -20,18 +22,24 @@ public record Presence(
         Set<String> failedVolumes,
         long newerCatalog,
         @Nullable HostVersion version,
-        Links links) {
+        Links links,
+        Map<String, DriveReport> drives) {
     public Presence {
         failedVolumes = Sorted.copyOf(failedVolumes);
         links = Objects.requireNonNullElse(links, Links.INTACT);
+        drives = Sorted.copyOf(Objects.requireNonNullElse(drives, Map.of()));
     }
 
     /// Creates the presence of a host that runs this release.
     public Presence(long freeBytes, @Nullable String poolFault, Set<String> failedVolumes, long newerCatalog) {
-        this(freeBytes, poolFault, failedVolumes, newerCatalog, HostVersion.CURRENT, Links.INTACT);
+        this(freeBytes, poolFault, failedVolumes, newerCatalog, HostVersion.CURRENT, Links.INTACT, Map.of());
     }
 
     public Presence withLinks(Links next) {
-        return new Presence(freeBytes, poolFault, failedVolumes, newerCatalog, version, next);
+        return new Presence(freeBytes, poolFault, failedVolumes, newerCatalog, version, next, drives);
+    }
+
+    public Presence withDrives(Map<String, DriveReport> next) {
+        return new Presence(freeBytes, poolFault, failedVolumes, newerCatalog, version, links, next);
     }
 }

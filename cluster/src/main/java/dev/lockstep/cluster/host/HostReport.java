@@ -2,11 +2,15 @@ package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.IoRates;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.Sorted;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.DiskState;
 import java.util.Collection;
@@ -23,12 +27,14 @@ import org.jspecify.annotations.Nullable;
 
 /// What a host reports about itself on request. Unlike its [Presence], this is never stored.
 ///
-/// @param poolFault null if the pool works
+/// @param totalBytes the sum over its drives, as is `freeBytes`
+/// @param poolFault null if a drive works
 /// @param volumes the volumes that have a replica or clients on the host, by ID
 /// @param orphans the locations of replicas that the catalog does not assign to the host
 /// @param snapshots the snapshots on the host, by the ID of their volume
 /// @param io the rates of the host's clients, by the ID of each volume that is not idle; null from an earlier release
 /// @param absences the hosts that it finds away, by name; null from an earlier release
+/// @param drives by ID; empty from an earlier release
 ///
 /// @hidden
 public record HostReport(
@@ -39,10 +45,12 @@ public record HostReport(
         List<String> orphans,
         Map<String, Holdings> snapshots,
         @Nullable Map<String, IoRates> io,
-        @Nullable Map<String, Away> absences) {
+        @Nullable Map<String, Away> absences,
+        Map<String, DriveReport> drives) {
     public HostReport {
         // An earlier release reports none.
         snapshots = Objects.requireNonNullElse(snapshots, Map.of());
+        drives = Sorted.copyOf(Objects.requireNonNullElse(drives, Map.of()));
     }
 
     public HostReport(
@@ -51,19 +59,31 @@ public record HostReport(
             @Nullable String poolFault,
             Map<String, VolumeReport> volumes,
             List<String> orphans) {
-        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of(), null, null);
+        this(totalBytes, freeBytes, poolFault, volumes, orphans, Map.of(), null, null, Map.of());
     }
 
     public HostReport withSnapshots(Map<String, Holdings> held) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, held, io, absences);
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, held, io, absences, drives);
     }
 
     public HostReport withIo(Map<String, IoRates> rates) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, rates, absences);
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, rates, absences, drives);
     }
 
     public HostReport withAbsences(Map<String, Away> timed) {
-        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, timed);
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, timed, drives);
+    }
+
+    public HostReport withDrives(Map<String, DriveReport> measured) {
+        return new HostReport(totalBytes, freeBytes, poolFault, volumes, orphans, snapshots, io, absences, measured);
+    }
+
+    /// Returns the space of the drive that has a host's replica, or else that of the whole pool.
+    public Pool.Space spaceOf(Catalog catalog, String host, VolumeRecord volume) {
+        return ReplicaDrive.of(catalog, host, volume)
+                .map(it -> drives.get(it.id()))
+                .map(it -> new Pool.Space(it.totalBytes(), it.freeBytes()))
+                .orElseGet(() -> new Pool.Space(totalBytes, freeBytes));
     }
 
     /// How long a host has been away, by the clock of the host that reports.
@@ -208,7 +228,13 @@ public record HostReport(
                 .filter(it -> it.getValue().failure() != null || awaitsStart(it.getKey()))
                 .forEach(it -> failed.add(it.getKey()));
         return new Presence(
-                presence.freeBytes(), poolFault, failed, presence.newerCatalog(), presence.version(), presence.links());
+                presence.freeBytes(),
+                poolFault,
+                failed,
+                presence.newerCatalog(),
+                presence.version(),
+                presence.links(),
+                presence.drives());
     }
 
     /// Whether a host reports a running replica with data. The in-sync set may still name a damaged or new disk.

@@ -15,7 +15,7 @@ import org.junit.jupiter.api.Test;
 
 /// The catalog in a cluster whose hosts run different releases.
 class CatalogFormatTest {
-    private static final Presence OLD = new Presence(0, null, Set.of(), 0, null, Links.INTACT);
+    private static final Presence OLD = new Presence(0, null, Set.of(), 0, null, Links.INTACT, Map.of());
 
     private static Catalog withHosts(String... names) {
         CatalogEdit edit = new CatalogEdit();
