@@ -92,6 +92,7 @@ class WitnessTest {
 
             cluster.site().setWitness(WITNESS, true);
             cluster.awaitAttention("alpha", "no host can take a new replica");
+            Time.sleep(Duration.ofSeconds(30));
             assertEquals(3, cluster.on("alpha").volume("later").inSync());
             cluster.join("delta");
             cluster.awaitStored(cluster.on("alpha").volume("later").id(), Set.of("alpha", "bravo", "delta"));
