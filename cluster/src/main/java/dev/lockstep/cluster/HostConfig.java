@@ -20,6 +20,7 @@ import org.jspecify.annotations.Nullable;
 /// @param export where clients connect, with a volume's name as the export name
 /// @param listen where other hosts send requests; they must be able to connect to it as it is written
 /// @param monitor where other hosts and the commands connect, likewise
+/// @param formerAddresses the values of `listen` that `cluster set-address` is replacing; usually none
 /// @param control a Unix socket that also accepts the commands of a [ClusterClient]; null for none
 /// @param insecure whether addresses that other hosts can reach are allowed without TLS
 /// @param credential a fingerprint of the key or the authority in `tls`, which must be equal on all hosts
@@ -35,7 +36,7 @@ public record HostConfig(
         long capacityBytes,
         Address export,
         Address listen,
-        Address monitor,
+        Address monitor, List<Address> formerAddresses,
         @Nullable Address control,
         ArbiterOptions etcd,
         PairTls tls,

@@ -89,7 +89,7 @@ final class TestCluster implements AutoCloseable {
                 new Address.Unix(directory.resolve(fileName(host) + ".nbd")),
                 new Address.Tcp("127.0.0.1", Ports.free()),
                 new Address.Tcp("127.0.0.1", Ports.free()),
-                new Address.Unix(directory.resolve(fileName(host) + ".control")),
+                List.of(), new Address.Unix(directory.resolve(fileName(host) + ".control")),
                 arbiter,
                 PairTls.NONE,
                 false,

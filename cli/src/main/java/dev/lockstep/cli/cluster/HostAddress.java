@@ -49,6 +49,15 @@ final class HostAddress {
         return parsed.isLoopbackAddress() || NetworkInterface.getByInetAddress(parsed) != null;
     }
 
+    /// Returns whether a text is an IP address that this host lacks; false for a name.
+    static boolean isMissing(String address) throws IOException {
+        try {
+            return !isLocal(address);
+        } catch (IllegalArgumentException _) {
+            return false;
+        }
+    }
+
     /// Returns the IP address from which this host would connect to another. Sends no packet.
     static String facing(Address.Tcp other) throws IOException {
         try (DatagramSocket socket = new DatagramSocket()) {

@@ -70,6 +70,11 @@ final class JoinCommand implements Callable<Integer> {
                 : ClusterKey.parse(secret);
         Inviter.Admission admission = inviter.admit(host, key);
         SetupRun setup = new SetupRun(host, new HostSetup(host, admission.mayFoundEtcd(), admission.isKnown()));
+        ManagedEtcd managed = host.managed();
+        if (isRepeat && admission.isKnown() && managed != null && EtcdOptions.isManaged(ClusterOption.readDefault())) {
+            // All members may have changed their addresses, and a replaced pool has no catalog that lists them.
+            OptionFile.replace(host.configFile(), Map.of(EtcdOptions.URL, List.of(managed.url())));
+        }
         setup.run(key);
         setup.report(false, Optional.of(admission.inviter()));
         return 0;

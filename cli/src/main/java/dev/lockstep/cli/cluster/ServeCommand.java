@@ -92,6 +92,9 @@ final class ServeCommand implements Callable<Integer> {
     @SuppressWarnings("NullAway.Init")
     private Address monitor;
 
+    @Option(names = "--former-address", paramLabel = "IP:PORT", description = "An earlier value of --listen, which the service replaces in the cluster's records. `cluster set-address` adds and removes it.")
+    private List<Address> formerAddresses = new ArrayList<>();
+
     @Option(
             names = "--control",
             paramLabel = "unix:PATH",
@@ -134,7 +137,7 @@ final class ServeCommand implements Callable<Integer> {
         HostConfig config = config();
         return ServerProcess.run(spec.qualifiedName(), () -> {
             completeKeyFiles(Objects.requireNonNull(config.keys()));
-            ClusterService service = ClusterService.start(config);
+            ClusterService service = start(config);
             socketAccess.applyTo(List.of(export), service::close);
             shareVhostSockets(config.export());
             metrics.serve(service.nodes().monitor()::execute, service::close);
@@ -142,6 +145,17 @@ final class ServeCommand implements Callable<Integer> {
             return new ServerProcess.Server(
                     export.absolute().toString(), service::awaitShutdown, () -> service.stop(stopWait));
         });
+    }
+
+    private static ClusterService start(HostConfig config) throws IOException, InterruptedException {
+        try {
+            return ClusterService.start(config);
+        } catch (IOException e) {
+            if (config.listen() instanceof Address.Tcp(String ip, int _) && HostAddress.isMissing(ip)) {
+                throw new IOException("cannot start the service: this host does not have the address %s. Restore it, or run `lockstep cluster set-address NEW_IP`".formatted(ip), e);
+            }
+            throw e;
+        }
     }
 
     /// A crash during a rotation of the key may have left a certificate that does not match its private key.
@@ -170,7 +184,8 @@ final class ServeCommand implements Callable<Integer> {
         ServeCommand command = new ServeCommand();
         CommandLine parser = new CommandLine(command).setExpandAtFiles(false);
         Converters.register(parser);
-        var _ = parser.parseArgs(options.toArray(String[]::new));
+        OptionFile.addTo(parser.getCommandSpec());
+var _ = parser.parseArgs(OptionFile.insert(parser, options.toArray(String[]::new)));
         return command.config();
     }
 
@@ -206,7 +221,7 @@ final class ServeCommand implements Callable<Integer> {
                     placement.capacityBytes(),
                     export.absolute(),
                     listen,
-                    monitor,
+                    monitor, List.copyOf(formerAddresses),
                     control,
                     arbiter,
                     keys.tls(),

@@ -165,6 +165,23 @@ public final class OptionFile {
         return kept;
     }
 
+    /// Replaces the values of some options in a file, atomically. It keeps all other lines, and the permissions.
+    ///
+    /// @param values by option name; an option without values is removed
+    /// @hidden
+    public static void replace(Path file, Map<String, List<?>> values) throws IOException {
+        Map<String, String> pending = new TreeMap<>();
+        values.forEach((name, all) -> pending.put(name, all.stream().map(it -> name.substring(2) + " = " + quote(it) + "\n").collect(Collectors.joining())));
+        Set<Line> statements = Set.copyOf(statements(file));
+        StringBuilder text = new StringBuilder();
+        for (Line line : TextFile.read(file).lines()) {
+            String name = statements.contains(line) ? name(split(line)) : "";
+            text.append(values.containsKey(name) ? pending.put(name, "") : line.text() + "\n");
+        }
+        pending.values().forEach(text::append);
+        AtomicFile.replace(file.toRealPath(), next -> Files.writeString(Files.copy(file, next, StandardCopyOption.COPY_ATTRIBUTES, StandardCopyOption.REPLACE_EXISTING), text));
+    }
+
     private static List<Line> statements(Path file) throws IOException {
         return TextFile.read(file).statements("#", ";", "//");
     }

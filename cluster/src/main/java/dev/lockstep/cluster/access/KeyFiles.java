@@ -20,6 +20,9 @@ public record KeyFiles(
         String address,
         @Nullable String serviceGroup,
         @Nullable String etcdGroup) {
+    /// Lists further IP addresses for the member's certificate, one a line. `cluster set-address` writes it.
+    public static final String SOURCES = "source-addresses";
+
     private static final String MEMBER_KEY = "server-key.pem";
 
     /// Exists while the certificates may not match each other or the key file.
@@ -40,7 +43,7 @@ public record KeyFiles(
         }
         files.write(certificates.resolve("ca-cert.pem"), authorities.toString());
         EtcdCertificates issuer = new EtcdCertificates(ring.current(), address);
-        files.write(certificates.resolve("client-cert.pem"), issuer.hostCertificate());
+        files.write(certificates.resolve("client-cert.pem"), issuer.hostCertificate(List.of()));
         files.writeSecret(certificates.resolve("client-key.pem"), issuer.hostKey(), serviceGroup);
         if (hasMember()) {
             writeMember(files, ring.current());
@@ -55,7 +58,8 @@ public record KeyFiles(
             throw new IllegalStateException("Lockstep has not configured this etcd");
         }
         EtcdCertificates issuer = new EtcdCertificates(key, address);
-        files.write(certificates.resolve("server-cert.pem"), issuer.hostCertificate());
+        Path sources = certificates.resolve(SOURCES);
+files.write(certificates.resolve("server-cert.pem"), issuer.hostCertificate(Files.exists(sources) ? Files.readAllLines(sources) : List.of()));
         files.writeSecret(certificates.resolve(MEMBER_KEY), issuer.hostKey(), etcdGroup);
     }
 

@@ -64,7 +64,9 @@ public enum Action {
     RESUME_HOST("cluster resume {host}"),
     /// On another host; then run the command that it prints on the `host`, or on the host that reports.
     REJOIN_HOST("cluster invite"),
-    ROTATE_KEY("cluster rotate-key"),
+    /// On the `host`, with the address `item`.
+ SET_ADDRESS("cluster set-address {item}"),
+ROTATE_KEY("cluster rotate-key"),
     COMPLETE_SHUTDOWN("cluster shutdown"),
     CANCEL_SHUTDOWN("cluster shutdown --cancel"),
     ENABLE_REBALANCING("cluster set --rebalance on"),

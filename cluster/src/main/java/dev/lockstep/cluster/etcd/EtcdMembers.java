@@ -41,6 +41,12 @@ public final class EtcdMembers {
 
     private static final Duration RETRY_DELAY = Duration.ofMillis(200);
 
+    private static final Duration ANNOUNCEMENT_INTERVAL = Duration.ofSeconds(2);
+
+    private record Endpoint(@Argument("The member's address for clients.") String address) {}
+
+    private static final Call<Endpoint, Nothing> ANNOUNCE = Call.internal("x-etcd-address", "Announces the new address of etcd's only member.", Endpoint.class, Nothing.class);
+
     private record Request(String method, ObjectNode arguments) {
         static Request removal(EtcdMember member) {
             return new Request("cluster/member/remove", Json.object().put("ID", member.id()));
@@ -50,6 +56,10 @@ public final class EtcdMembers {
             ObjectNode arguments = Json.object();
             arguments.putArray("peerURLs").add(SCHEME + new Address.Tcp(host, clientPort + 1));
             return new Request("cluster/member/add", arguments);
+        }
+
+        static Request update(EtcdMember member, String host) {
+            return new Request("cluster/member/update", addition(host, member.port()).arguments().put("ID", member.id()));
         }
     }
 
@@ -63,27 +73,76 @@ public final class EtcdMembers {
     private final EtcdProbe probe;
     private final boolean isManaged;
 
-    /// Makes this process use the members that the catalog lists, from now on.
+    /// The addresses that the catalog had last. They must not replace an announced one.
+    private List<Address> followed = List.of();
+
+    private volatile boolean isRenumbering;
+
+/// Makes this process use the members that the catalog lists, from now on.
     public EtcdMembers(LocalHost host) {
         this.host = host;
         etcd = host.store().etcd();
         probe = new EtcdProbe(etcd);
         Path certificates = host.config().etcd().certificates();
         isManaged = certificates != null && certificates.endsWith(EtcdMember.DIRECTORY);
-        if (isManaged) {
+        HostKeys keys = host.config().keys();
+isRenumbering = isManaged && !host.config().formerAddresses().isEmpty() && keys != null && keys.files().hasMember();
+if (isManaged) {
             follow();
             host.store().onEachChange(this::follow);
         }
     }
 
-    private void follow() {
-        published(host.view()).ifPresent(etcd::updateMembers);
+    private synchronized void follow() {
+        published(host.view().catalog()).filter(it -> !it.equals(followed)).ifPresent(members -> {
+            followed = members;
+            etcd.updateMembers(members);
+        });
+    }
+
+    /// Returns the command that receives the address of etcd's only member, which etcd itself cannot deliver.
+    public Command<?> command() {
+        return ANNOUNCE.perform(it -> {
+            if (isManaged && etcd.members().size() == 1) {
+                etcd.updateMembers(List.of(Address.parse(it.address())));
+            }
+        });
+    }
+
+    /// Whether etcd or the catalog may still have this host's member at a former address.
+    public boolean isRenumbering() {
+        return isRenumbering;
+    }
+
+    /// Runs one step of the loop that gives this host's member the address from `cluster set-address`.
+    public Duration renumber() throws IOException, InterruptedException {
+        
+        List<String> former = host.config().formerAddresses().stream().map(it -> ip(it.toString())).toList();
+        if (!isManaged  || !host.isMember(host.view())) {
+            return Loop.UNTIL_WOKEN;
+        }
+        String ip = ip(host.config().listen().toString());
+        if (isRenumbering) {
+            change(_ -> false, (view, members) -> members.stream()
+                    .filter(it -> former.contains(it.host()) && hostsAt(view, it.host()).isEmpty())
+                    .filter(_ -> memberAt(members, ip).isEmpty())
+                    .findFirst()
+                    .map(it -> Request.update(it, ip)));
+            // A catalog that still has a former address keeps the member there.
+            isRenumbering = !host.isMember(host.view());
+        }
+        ClusterView view = host.view();
+        List<Address> members = published(view.catalog()).orElse(List.of());
+        List<HostRecord> offline = view.catalog().presentHosts(it -> !view.isOnline(it));
+        if (members.size() != 1 || !ip(members.getFirst().toString()).equals(ip) || offline.isEmpty()) {
+            return Loop.UNTIL_WOKEN;
+        }
+        var _ = host.peers().gather(offline, ANNOUNCE, new Endpoint(members.getFirst().toString()));
+        return ANNOUNCEMENT_INTERVAL;
     }
 
     /// Returns the addresses in the catalog; empty if it has no valid ones.
-    private static Optional<List<Address>> published(ClusterView view) {
-        try {
-            return view.catalog()
+    public static Optional<List<Address>> published(Catalog catalog) { try { return catalog
                     .get(KEY)
                     .map(url -> ArbiterOptions.parse(url, null, null, null).members());
         } catch (IllegalArgumentException _) {
@@ -101,7 +160,7 @@ public final class EtcdMembers {
 
     /// Returns the client addresses of the members. It works without etcd.
     public static List<Address> addresses(ClusterView view, ArbiterOptions configured) {
-        return published(view).orElse(configured.members());
+        return published(view.catalog()).orElse(configured.members());
     }
 
     /// Returns the members; none if the cluster uses an existing etcd.
@@ -229,14 +288,15 @@ public final class EtcdMembers {
         return members.stream().filter(member -> member.host().equals(ip)).findFirst();
     }
 
-    static List<String> hostsAt(ClusterView view, String ip) {
+     static List<String> hostsAt(ClusterView view, String ip) {
         return view.catalog().presentHosts().stream()
                 .filter(each -> ip(each.listen()).equals(ip))
                 .map(HostRecord::name)
                 .toList();
     }
 
-    static String ip(String listen) {
+    /// Returns the IP address in `IP:PORT`.
+ public static String ip(String listen) {
         return Address.parse(listen) instanceof Address.Tcp tcp ? tcp.host() : listen;
     }
 }

@@ -23,6 +23,15 @@ public final class ClusterSetup {
         new DirectoryPool(config.pool(), config.name()).initialize();
     }
 
+    /// Returns the catalog in the host's pool, without its service; an empty one if none can be read.
+    public static Catalog savedCatalog(HostConfig config) {
+        try {
+            return new DirectoryPool(config.pool(), config.name()).loadCatalog();
+        } catch (IOException _) {
+            return Catalog.EMPTY;
+        }
+    }
+
     /// Checks whether a host could join, without changing anything.
     ///
     /// @return the cluster's ID; empty if etcd holds no cluster
@@ -36,7 +45,7 @@ public final class ClusterSetup {
             }
             boolean hasReplicas = Files.exists(config.pool().resolve("host"))
                     && !new DirectoryPool(config.pool(), config.name()).list().isEmpty();
-            HostRecord _ = admit(catalog, config, true, hasReplicas);
+            HostRecord _ = admit(catalog, config, true, hasReplicas, false);
             return Optional.of(catalog.clusterId());
         }
     }
@@ -44,8 +53,9 @@ public final class ClusterSetup {
     /// Returns the record that a host should have in a catalog.
     ///
     /// @param joining whether the host has yet to join with its present pool
+    /// @param mayRenumber whether a record with a former address of the host may be replaced
     /// @throws IOException if it may not take part
-    static HostRecord admit(Catalog catalog, HostConfig config, boolean joining, boolean hasReplicas)
+    static HostRecord admit(Catalog catalog, HostConfig config, boolean joining, boolean hasReplicas, boolean mayRenumber)
             throws IOException {
         HostRecord wanted = config.toRecord();
         HostRecord known = catalog.hosts().get(wanted.name());
@@ -82,7 +92,15 @@ public final class ClusterSetup {
             }
             return wanted;
         }
-        if (!known.listen().equals(wanted.listen()) || !known.monitor().equals(wanted.monitor())) {
+        if (config.formerAddresses().contains(Address.parse(known.listen())) && !known.toMember().equals(wanted.toMember())) {
+            if (!mayRenumber) {
+                throw new CatalogFault(Advice.WAIT.note("this host takes its new address when the lease of the service at %s has ended".formatted(known.listen())));
+            }
+        } else if (!known.toMember().equals(wanted.toMember())) {
+            if (!joining) {
+                Advice change = Advice.to(Action.SET_ADDRESS).onHost(wanted.name()).onItem(wanted.listen());
+                throw new CatalogFault(change.note("the cluster has the host %s at %s; if its address has changed, run %s on it".formatted(wanted.name(), known.listen(), change.command())));
+            }
             throw refusal(
                     wanted,
                     "that name belongs to the host at %s; choose another name, or remove that host first"

@@ -73,6 +73,9 @@ public final class LocalHost implements AutoCloseable {
     /// The [Time#nanos] since which each replica has not been working, by the ID of its volume.
     private final Map<String, Long> failingSince = new ConcurrentHashMap<>();
 
+    /// Whether another machine may have joined under this name, at a former address. Used only by [#joinLoop].
+    private boolean wasRemoved;
+
     /// Connects to etcd, without waiting for it.
     public LocalHost(HostConfig config, Pool storage, EtcdClient etcd, Nodes nodes, Network network) {
         this.config = config;
@@ -120,10 +123,11 @@ public final class LocalHost implements AutoCloseable {
             }
             return INTERVAL;
         }
-        boolean hasReplicas = joining && hasPool && poolHasReplicas();
+        wasRemoved |= view.isCurrent() && view.isRemoved(name());
+boolean hasReplicas = joining && hasPool && poolHasReplicas();
         boolean isNew = joining && (hasPool || !view.isRemoved(name()));
         CatalogStore.Change registration = latest -> {
-            HostRecord wanted = ClusterSetup.admit(latest.catalog(), config, isNew, hasReplicas);
+            HostRecord wanted = ClusterSetup.admit(latest.catalog(), config, isNew, hasReplicas, !wasRemoved && !latest.isOnline(name()));
             CatalogEdit edit = latest.isCurrent() ? HostVersion.register(latest, name()) : new CatalogEdit();
             return wanted.equals(latest.catalog().hosts().get(name())) ? edit : edit.put(wanted);
         };

@@ -81,6 +81,10 @@ public final class ReplicaRules {
         if (!node.primary()) {
             return isHeir(view, lost, self, node.membership()) ? Optional.of(new Step.Promote()) : Optional.empty();
         }
+        List<Member> renumbered = renumbered(view, node.membership());
+        if (!renumbered.isEmpty()) {
+            return Optional.of(new Step.SetAddresses(renumbered));
+        }
         if (node.sizeBytes() < volume.sizeBytes()) {
             return Optional.of(new Step.Grow(volume.sizeBytes()));
         }
@@ -89,6 +93,15 @@ public final class ReplicaRules {
                 .or(() -> addition(view, volume, node.membership()).filter(_ -> consent.mayCopy()))
                 .or(() -> writer.filter(host -> mayFollow(view, self, host, volume, node))
                         .map(Step.Switchover::new));
+    }
+
+    /// Returns the members whose hosts have other addresses than the record, with the new ones.
+    private static List<Member> renumbered(ClusterView view, Membership membership) {
+        return membership.members().stream()
+                .flatMap(it -> Stream.ofNullable(view.catalog().hosts().get(it.name())))
+                .map(HostRecord::toMember)
+                .filter(it -> !view.isRemoved(it.name()) && !membership.members().contains(it))
+                .toList();
     }
 
     /// Returns the minimum that the membership record should have; 0 for the default.

@@ -12,7 +12,10 @@ public sealed interface Step {
     /// Sets how many replicas a write needs; 0 for the default of the members.
     record SetMinimum(int count) implements Step {}
 
-    record AddMember(String host) implements Step {}
+    /// Stores the addresses that the members' hosts have in the catalog.
+ record SetAddresses(List<Member> members) implements Step {}
+
+record AddMember(String host) implements Step {}
 
     record RemoveMember(String host) implements Step {}
 

@@ -142,7 +142,8 @@ public final class ClusterService implements AutoCloseable {
         EtcdMembers etcd = new EtcdMembers(host);
         register(new StatusCommands(host, etcd, planning, workers, guests, snapshots, scheduler, keys).commands());
         register(new HostCommands(host, etcd, guests.evacuation()).commands());
-        register(new CatalogCommands(host).commands());
+        register(new AddressCommands(host, etcd, guests).commands());
+register(new CatalogCommands(host).commands());
         register(workers.commands());
         register(keys.commands());
         register(new KeyRotation(host, keys).commands());
@@ -175,7 +176,8 @@ public final class ClusterService implements AutoCloseable {
         workers.start();
         sampler.start();
         keys.start();
-        follow("planner", planning);
+        follow("etcd address", etcd::renumber);
+follow("planner", planning);
         follow("rebalancing", rebalancer);
         creation.start();
         follow("scrub", scrubber);

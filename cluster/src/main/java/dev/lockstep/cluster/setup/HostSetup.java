@@ -67,14 +67,18 @@ public final class HostSetup {
             SystemServices.check(runsEtcd);
         }
         Files.createDirectories(host.directory());
-        Path lockFile = host.directory().resolve("cluster.lock");
+        withLock(host.directory(), () -> runLocked(given));
+    }
+
+    /// Runs a command that changes the files in the directory of the configuration, unless another is running.
+    public static void withLock(Path directory, Task.Action command) throws IOException, InterruptedException {
+        Path lockFile = directory.resolve("cluster.lock");
         try (FileChannel lock = FileChannel.open(lockFile, StandardOpenOption.CREATE, StandardOpenOption.WRITE)) {
             if (lock.tryLock() == null) {
                 throw new IOException(
-                        "another `cluster init` or `cluster join` is running on this host; wait until it ends");
+                        "another `cluster init` or `cluster join` is running on this host, or `cluster set-address`; wait until it ends");
             }
-            try {
-                runLocked(given);
+            try { command.run();
             } finally {
                 Files.deleteIfExists(lockFile);
             }

@@ -68,18 +68,10 @@ public record ManagedEtcd(List<Address.Tcp> members) {
     private String settings(Address.Tcp self, ClusterKey key, @Nullable String id, Path certificates, Path data) {
         // A new cluster or a new member must not open the data of an earlier one on the same host.
         String cluster = "lockstep-" + key.fingerprint();
-        Map<String, Object> values = new LinkedHashMap<>();
-        values.put("NAME", name(self));
+        Map<String, Object> values = addressSettings(self);
+        
         values.put("DATA_DIR", data.resolve(id == null ? cluster : cluster + "-" + id));
-        values.put("LISTEN_CLIENT_URLS", "https://" + self);
-        values.put("ADVERTISE_CLIENT_URLS", "https://" + self);
-        values.put("LISTEN_PEER_URLS", peerUrl(self));
-        values.put("INITIAL_ADVERTISE_PEER_URLS", peerUrl(self));
-        values.put(
-                "INITIAL_CLUSTER",
-                members.stream()
-                        .map(member -> name(member) + "=" + peerUrl(member))
-                        .collect(Collectors.joining(",")));
+        
         values.put("INITIAL_CLUSTER_STATE", id == null ? "new" : "existing");
         values.put("INITIAL_CLUSTER_TOKEN", cluster);
         values.put("AUTO_COMPACTION_RETENTION", "24h");
@@ -89,6 +81,38 @@ public record ManagedEtcd(List<Address.Tcp> members) {
             values.put(prefix + "TRUSTED_CA_FILE", certificates.resolve("ca-cert.pem"));
             values.put(prefix + "CLIENT_CERT_AUTH", true);
         }
+        return format(values);
+    }
+
+    private Map<String, Object> addressSettings(Address.Tcp self) {
+        Map<String, Object> values = new LinkedHashMap<>();
+        values.put("NAME", name(self));
+        values.put("LISTEN_CLIENT_URLS", "https://" + self);
+        values.put("ADVERTISE_CLIENT_URLS", "https://" + self);
+        values.put("LISTEN_PEER_URLS", peerUrl(self));
+        values.put("INITIAL_ADVERTISE_PEER_URLS", peerUrl(self));
+        values.put("INITIAL_CLUSTER", members.stream().map(member -> name(member) + "=" + peerUrl(member)).collect(Collectors.joining(",")));
+        return values;
+    }
+
+    /// Replaces the addresses in the settings of this host's member, and keeps its data directory and all other lines.
+    public void renumberMember(SetupFiles files, Path directory, Address.Tcp self) throws IOException {
+        Map<String, Object> values = addressSettings(self);
+        // The members in another network connect from addresses that their certificates lack.
+        values.put("EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION", true);
+        String kept = TextFile.read(settingsFile(directory)).lines().stream()
+                .map(line -> line.text() + "\n")
+                .filter(line -> values.keySet().stream().noneMatch(key -> line.startsWith("ETCD_" + key + "=")))
+                .collect(Collectors.joining());
+        files.write(settingsFile(directory), format(values) + kept);
+    }
+
+    /// Returns whether the settings of this host's member have an address.
+    public static boolean isConfiguredAt(Path directory, Address.Tcp self) throws IOException {
+        return TextFile.read(settingsFile(directory)).lenientText().contains(format(Map.of("LISTEN_PEER_URLS", peerUrl(self))));
+    }
+
+    private static String format(Map<String, Object> values) {
         return values.entrySet().stream()
                 .map(each -> "ETCD_%s='%s'\n".formatted(each.getKey(), each.getValue()))
                 .collect(Collectors.joining());

@@ -141,6 +141,19 @@ public final class SystemServices {
         }
     }
 
+    /// Stops the host's service, which stays enabled.
+    public static void suspend() throws IOException, InterruptedException {
+        run("systemctl", "stop", UNIT);
+    }
+
+    /// Starts the host's service again, also after failures that have exceeded systemd's start limit.
+    public static void resume(boolean restartsEtcd) throws IOException, InterruptedException {
+        for (String unit : restartsEtcd ? List.of("etcd", UNIT) : List.of(UNIT)) {
+            run("systemctl", "reset-failed", unit);
+            run("systemctl", "restart", unit);
+        }
+    }
+
     /// Stops and disables the host's service.
     public static void stop() throws IOException, InterruptedException {
         run("systemctl", "disable", "--now", UNIT);

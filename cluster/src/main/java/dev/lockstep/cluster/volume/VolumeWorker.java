@@ -264,7 +264,7 @@ public final class VolumeWorker {
         return following.attractReplica(view, volume);
     }
 
-    /// Returns the hosts that may be members. A node's own membership record takes precedence over this list.
+    /// Returns the hosts that may be members. A node's own membership record decides which of them are.
     private static List<Member> members(ClusterView view, VolumeRecord volume) {
         return Stream.concat(volume.hosts().stream(), volume.surplus().stream().sorted())
                 .flatMap(host -> Stream.ofNullable(view.catalog().hosts().get(host)))
@@ -341,7 +341,8 @@ public final class VolumeWorker {
                     throw new SizeRejectedException(bytes, e);
                 }
             }
-            case Step.SetMinimum(int count) -> node.setMinReplicas(count);
+            case Step.SetAddresses(List<Member> members) -> node.setAddresses(members);
+case Step.SetMinimum(int count) -> node.setMinReplicas(count);
             case Step.AddMember(String other) -> {
                 node.addMember(Objects.requireNonNull(view.catalog().hosts().get(other))
                         .toMember());

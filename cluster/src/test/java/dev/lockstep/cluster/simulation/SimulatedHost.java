@@ -43,10 +43,15 @@ public final class SimulatedHost {
     private final SimulatedMounts mounts = new SimulatedMounts(this);
     private boolean powered = true;
 
+    private final SimulatedAddresses addresses;
+
+    /// Where [#monitor] listens.
+    private @Nullable Address monitorAddress;
+
     SimulatedHost(Site site, String name, Path directory) throws IOException {
         this.site = site;
         this.name = name;
-        this.directory = directory;
+        this.directory = directory; addresses = new SimulatedAddresses(site, this, directory);
         pool = new SimulatedPool(new DirectoryPool(directory, name), site::replicaDeleted);
         pool.initialize();
     }
@@ -59,7 +64,9 @@ public final class SimulatedHost {
         return new SimulatedNetwork(site, this);
     }
 
-    public SimulatedMounts mounts() {
+    public SimulatedAddresses addresses() { return addresses; }
+
+public SimulatedMounts mounts() {
         return mounts;
     }
 
@@ -96,7 +103,7 @@ public final class SimulatedHost {
         Nodes nodes = site.nodes().start(config, etcd);
         ClusterService running =
                 ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt(), mounts, 1));
-        monitor = nodes.monitor();
+        monitor = nodes.monitor(); monitorAddress = config.monitor();
         service = running;
         changed.signal();
         running.awaitShutdown();
@@ -207,6 +214,11 @@ public final class SimulatedHost {
             throw new ConnectException("cannot connect to %s: Connection refused".formatted(name));
         }
         return new SimulatedConnection(site, client, name, process, monitor);
+    }
+
+    /// Accepts a connection at one of the machine's addresses.
+    Connection accept(String client, Address address) throws ConnectException {
+        return address.equals(monitorAddress) && monitor != null ? accept(client) : addresses.accept(address);
     }
 
     /// Connects to the control socket, from the calling process.

@@ -15,7 +15,7 @@ import java.time.Duration;
 record SimulatedNetwork(Site site, SimulatedHost from) implements Network {
     @Override
     public Connection connect(Address monitor, Duration timeout) throws IOException, InterruptedException {
-        SimulatedHost to = site.host(((Address.Tcp) monitor).host());
+        SimulatedHost to = site.host(Topology.machineAt(((Address.Tcp) monitor).host()));
         Deadline deadline = Deadline.after(timeout);
         Time.sleep(site.topology().latency());
         while (!site.topology().connects(from.name(), to.name()) || to.isSuspended()) {
@@ -23,7 +23,7 @@ record SimulatedNetwork(Site site, SimulatedHost from) implements Network {
                 throw new IOException("cannot connect to %s: the connection timed out".formatted(monitor));
             }
         }
-        Connection connection = to.accept(from.name());
+        Connection connection = to.accept(from.name(), monitor);
         if (!site.keys().accepts(to.name(), from.name())) {
             connection.close();
             throw SimulatedKeys.rejection(monitor);

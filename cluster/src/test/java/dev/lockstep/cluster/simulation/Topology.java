@@ -12,6 +12,12 @@ public final class Topology {
     private final Set<String> off = new HashSet<>();
     private final List<Runnable> listeners = new ArrayList<>();
 
+    /// Returns the machine of an IP address. Its first one is its name, and others have a suffix, as in `alpha.2`.
+    public static String machineAt(String ip) {
+        int dot = ip.indexOf('.');
+        return dot < 0 ? ip : ip.substring(0, dot);
+    }
+
     /// Whether packets pass between two machines. A machine that is on reaches itself.
     public boolean connects(String one, String other) {
         return !off.contains(one) && !off.contains(other) && (cut.isEmpty() || !cut.contains(link(one, other)));

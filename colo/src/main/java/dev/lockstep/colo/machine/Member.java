@@ -29,4 +29,11 @@ public record Member(String name, String listen, String monitor) {
                             .formatted(name));
         }
     }
+
+    /// Returns the member with this name in a list, or else this one.
+    ///
+    /// @hidden
+    public Member findIn(List<Member> members) {
+        return members.stream().filter(it -> it.name.equals(name)).findFirst().orElse(this);
+    }
 }

@@ -151,6 +151,14 @@ public record Membership(
         return new Membership(version + 1, primary, all, inSync, added, minReplicas, writers, snapshots);
     }
 
+    /// Returns the next version, with the addresses that a list has for its members; empty if none differs.
+    ///
+    /// @hidden
+    public Optional<Membership> withAddresses(List<Member> addresses) {
+        List<Member> next = members.stream().map(it -> it.findIn(addresses)).toList();
+        return next.equals(members) ? Optional.empty() : Optional.of(new Membership(version + 1, primary, next, inSync, newcomers, minReplicas, writers, snapshots));
+    }
+
     /// Returns the next version, without a member.
     ///
     /// @hidden

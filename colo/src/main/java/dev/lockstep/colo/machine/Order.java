@@ -42,6 +42,9 @@ public sealed interface Order {
     /// @param force whether writes may have to wait afterwards
     record RemoveMember(String name, boolean force) implements Change {}
 
+    /// Replaces the addresses of the members that have these names. Their state and their marks stay as they are.
+    record SetAddresses(List<Member> members) implements Change {}
+
     /// Sets [Membership#minReplicas].
     record SetMinReplicas(int count) implements Change {}
 

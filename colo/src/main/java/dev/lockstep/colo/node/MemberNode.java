@@ -52,7 +52,10 @@ public interface MemberNode {
 
     void addMember(Member member) throws IOException, InterruptedException;
 
-    void setMinReplicas(int count) throws IOException, InterruptedException;
+    /// Stores other addresses for some members, without a resync.
+    void setAddresses(List<Member> members) throws IOException, InterruptedException;
+
+void setMinReplicas(int count) throws IOException, InterruptedException;
 
     void removeMember(String name, boolean force) throws IOException, InterruptedException;
 

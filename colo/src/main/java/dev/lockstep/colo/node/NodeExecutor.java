@@ -82,6 +82,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
     /// The members that [#peer] has links to. Used only by the actor's thread.
     private List<Member> linked = List.of();
 
+    /// The addresses that a cluster has set for the members, and those that [#linked] was resolved with.
+    private final Supplier<List<Member>> addresses;
+
+    private List<Member> linkedAddresses = List.of();
+
     /// Reads the stored state and prepares the first step. Nothing listens or runs yet.
     ///
     /// @param resources receives what has to be closed
@@ -98,7 +103,7 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.monitor = monitor;
         this.nodes = nodes;
         this.stateFile = stateFile;
-        resyncRate = options.resyncRate;
+        resyncRate = options.resyncRate; addresses = hosting == null ? List::of : hosting.volume().forwarder()::addresses;
         upkeep = new ChecksumUpkeep(options, this, monitor);
         checksums = resources.add(new NodeChecksums(
                 options, nodes, stateFile, () -> path().outOfSync().markedRanges(), upkeep::connect));
@@ -285,9 +290,9 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (!rebuilding) {
             path.installed(node);
         }
-        if (!node.memberList().equals(linked)) {
+        if (!node.memberList().equals(linked) || !addresses.get().equals(linkedAddresses)) { linkedAddresses = addresses.get();
             linked = node.memberList();
-            peer.pointAt(linked.stream()
+            peer.pointAt(linked.stream().map(member -> member.findIn(linkedAddresses))
                     .filter(member -> !node.name().equals(Optional.of(member.name())))
                     .collect(Collectors.toMap(
                             Member::name,

@@ -162,7 +162,7 @@ public final class NodeHost implements Nodes {
         if (!served.identity().id().equals(identity.id())) {
             throw new IllegalStateException("cannot serve '%s': another volume still has that name".formatted(volume));
         }
-        served.forwarder().addMembers(members);
+        served.forwarder().setAddresses(members);
     }
 
     /// Returns the volume with a name. It is created with this identity if there is none.

@@ -52,6 +52,7 @@ public interface Nodes extends AutoCloseable {
     /// Serves a volume of a cluster, by forwarding unless this host has a replica. It connects only to hosts that have
     /// the same volume. It is idempotent and does not block.
     ///
+    /// @param members their addresses take precedence over those in the membership record
     /// @throws IllegalStateException if another volume is attached under the name
     void attach(String volume, VolumeIdentity identity, List<Member> members);
 

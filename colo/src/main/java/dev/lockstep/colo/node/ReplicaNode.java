@@ -358,6 +358,12 @@ public final class ReplicaNode implements Side, MemberNode {
         change(new Order.SetMinReplicas(count));
     }
 
+    /// @hidden
+    @Override
+    public void setAddresses(List<Member> members) throws IOException, InterruptedException {
+        change(new Order.SetAddresses(members));
+    }
+
     @Override
     public void setWriters(Set<String> hosts) throws IOException, InterruptedException {
         change(new Order.SetWriters(Set.copyOf(hosts)));

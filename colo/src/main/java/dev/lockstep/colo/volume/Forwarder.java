@@ -41,7 +41,8 @@ public final class Forwarder implements AutoCloseable {
     /// The version of the membership that the candidates follow; -1 before the first.
     private volatile long membersVersion = -1;
 
-    private volatile @Nullable RemoteRoute route;
+    private volatile List<Member> addresses = List.of();
+private volatile @Nullable RemoteRoute route;
     private volatile boolean enabled;
     private volatile boolean closed;
 
@@ -89,10 +90,27 @@ public final class Forwarder implements AutoCloseable {
         add(peers(members), Candidate::pollOnHostLink);
     }
 
+    /// Adds members like [#addMembers], at addresses that take precedence over those in a membership record. Only a
+    /// primary can correct the record, and the members must reach each other to elect one.
+    public void setAddresses(List<Member> members) {
+        lock.lock();
+        try {
+            addresses = List.copyOf(members);
+            addMembers(members);
+        } finally {
+            lock.unlock();
+        }
+    }
+
+    /// Returns the members of the last [#setAddresses].
+    public List<Member> addresses() {
+        return addresses;
+    }
+
     private List<Peer> peers(List<Member> members) {
         return members.stream()
                 .filter(member -> !member.name().equals(volume.host()))
-                .map(member -> Peer.of(member, pair, identity.id(), tls))
+                .map(member -> Peer.of(member.findIn(addresses), pair, identity.id(), tls))
                 .map(routing)
                 .toList();
     }
@@ -103,14 +121,14 @@ public final class Forwarder implements AutoCloseable {
         if (version <= membersVersion) {
             return;
         }
-        List<Peer> peers = peers(members);
+        
         List<Candidate> dropped;
         lock.lock();
         try {
             if (version <= membersVersion) {
                 return;
             }
-            membersVersion = version;
+            membersVersion = version; List<Peer> peers = peers(members);
             RemoteRoute current = route;
             dropped = candidates.stream()
                     .filter(it -> !peers.contains(it.peer)

@@ -127,6 +127,35 @@ enum MemberScenario {
         }
     },
 
+    /// A member gets other addresses while it is stopped, and the primary may be lost during that change.
+    MEMBER_IS_RENUMBERED {
+        @Override
+        void run(MemberWorld world) {
+            world.found(world.any(List.of(3, 5)), 0);
+            writeAndFlush(world, 1);
+            world.clearMarks();
+            MemberHost moving = world.any(world.members());
+            MemberFault.STOP.inject(world, moving);
+            world.runUntil(() -> !moving.isUp(), RECOVERY_MILLIS, "the member stops");
+            writeAndFlush(world, 0);
+            world.invariants.compared.clear();
+            Member renumbered = new Member(moving.name, "new:1", "new:2");
+            Order change = new Order.SetAddresses(List.of(renumbered));
+            MemberHost primary = world.primary().orElseThrow();
+            world.command(primary, change);
+            boolean crashes = world.chance(50);
+            if (crashes) {
+                world.crash(primary, /* power= */ false);
+            }
+            moving.keptDown = false;
+            world.runUntil(world::isInSync, RECOVERY_MILLIS, "the members are in sync again");
+            world.command(world.primary().orElseThrow(), change);
+            world.runUntil(() -> world.arbiter.stored().orElseThrow().members().contains(renumbered), RECOVERY_MILLIS, "the record has the addresses");
+            require(crashes || world.invariants.compared.values().stream().noneMatch(it -> it.get(1)), "only missed writes are copied");
+            world.recover();
+        }
+    },
+
     /// All hosts are stopped at about the same time.
     ALL_STOP_CLEANLY {
         @Override

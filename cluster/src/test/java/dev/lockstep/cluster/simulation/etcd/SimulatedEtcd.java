@@ -61,6 +61,11 @@ public final class SimulatedEtcd {
     private final List<Member> members = new ArrayList<>();
     private final Map<Long, Simulator.Timer> expiries = new HashMap<>();
     private final Set<String> stopped = new HashSet<>();
+
+    /// The IP addresses in the peer URLs by ID, and those at which the members listen by machine. The default is the machine's name.
+    private final Map<Long, String> peerAddresses = new HashMap<>();
+
+    private final Map<String, String> boundAddresses = new HashMap<>();
     private BiPredicate<String, String> trust = (_, _) -> true;
     private List<Member> serving = List.of();
     private long lastMember;
@@ -143,6 +148,24 @@ public final class SimulatedEtcd {
         elect();
     }
 
+    /// Sets the IP address at which the member of a machine listens.
+    void bind(String machine, String ip) {
+        boundAddresses.put(machine, ip);
+    }
+
+    String boundAddress(String machine) {
+        return boundAddresses.getOrDefault(machine, machine);
+    }
+
+    private String peerAddress(Member member) {
+        return peerAddresses.getOrDefault(member.id(), member.machine());
+    }
+
+    /// Two members are linked if one of them can be dialled.
+    private boolean isAtPeerAddress(Member member) {
+        return peerAddress(member).equals(boundAddress(member.machine()));
+    }
+
     boolean hasMemberOn(String machine) {
         return memberOn(machine).isPresent();
     }
@@ -170,7 +193,7 @@ public final class SimulatedEtcd {
 
     private boolean areLinked(Member one, Member other) {
         return isRunning(one)
-                && isRunning(other)
+                && isRunning(other) && (one.equals(other) || isAtPeerAddress(one) || isAtPeerAddress(other))
                 && topology.connects(one.machine(), other.machine())
                 && trusts(one.machine(), other.machine())
                 && trusts(other.machine(), one.machine());
@@ -233,7 +256,12 @@ public final class SimulatedEtcd {
             case "maintenance/alarm" -> alarms();
             case "cluster/member/list" -> listMembers();
             case "cluster/member/add" ->
-                addMember(URI.create(request.at("/peerURLs/0").asText()).getHost());
+                addMember(peerAddress(request));
+            case "cluster/member/update" -> {
+                peerAddresses.put(request.path("ID").asLong(), peerAddress(request));
+                elect();
+                yield listMembers();
+            }
             case "cluster/member/remove" -> removeMember(request.path("ID").asLong());
             case "lease/grant", "lease/keepalive" -> {
                 ObjectNode response = store.call(method, request);
@@ -287,22 +315,26 @@ public final class SimulatedEtcd {
         for (Member member : members) {
             ObjectNode listed =
                     response.withArrayProperty("members").addObject().put("ID", Long.toString(member.id()));
-            listed.putArray("peerURLs").add("https://" + member.machine() + ":" + (PORT + 1));
+            listed.putArray("peerURLs").add("https://" + peerAddress(member) + ":" + (PORT + 1));
             if (member.started()) {
-                listed.putArray("clientURLs").add("https://" + member.machine() + ":" + PORT);
+                listed.putArray("clientURLs").add("https://" + boundAddress(member.machine()) + ":" + PORT);
             }
         }
         return response;
     }
 
-    private JsonNode addMember(String machine) throws IOException {
+    private static String peerAddress(ObjectNode request) {
+        return ((Address.Tcp) Address.parse(URI.create(request.at("/peerURLs/0").asText()).getAuthority())).host();
+    }
+
+    private JsonNode addMember(String ip) throws IOException { String machine = Topology.machineAt(ip);
         if (memberOn(machine).isPresent()) {
             throw new IOException("etcdserver: Peer URLs already exists");
         }
         if (serving.size() < members.size()) {
             throw new IOException("etcdserver: unhealthy cluster");
         }
-        members.add(new Member(++lastMember, machine, false));
+        members.add(new Member(++lastMember, machine, false)); peerAddresses.put(lastMember, ip); bind(machine, ip);
         elect();
         return listMembers();
     }

@@ -104,10 +104,10 @@ final class SimulatedEtcdClient implements EtcdClient {
         if (session.closed) {
             throw new IOException("the client is closed");
         }
-        String member = ((Address.Tcp) address).host();
+        String ip = ((Address.Tcp) address).host(); String member = Topology.machineAt(ip);
         Deadline deadline = Deadline.after(timeout);
         Time.sleep(etcd.topology.latency());
-        if (reaches(member) && !etcd.listens(member)) {
+        if (reaches(member) && !(etcd.listens(member) && etcd.boundAddress(member).equals(ip))) {
             throw new IOException("cannot connect");
         }
         if (reaches(member) && !etcd.trusts(machine, member)) {

@@ -42,7 +42,9 @@ public final class SimulatedKeys {
     /// The keys that each host had when its member of etcd started.
     private final Map<String, KeyRing> trusted = new TreeMap<>();
 
-    /// Generates a key, and gives it to some hosts.
+    private final Map<String, AddressChange.Settings> addresses = new TreeMap<>();
+
+/// Generates a key, and gives it to some hosts.
     ///
     /// @param directory receives a subdirectory for each host
     public SimulatedKeys(SimulatedEtcd etcd, Path directory, List<String> hosts) throws IOException {
@@ -71,22 +73,31 @@ public final class SimulatedKeys {
             Duration replaceAfter)
             throws IOException {
         HostKeys keys = new HostKeys(files(host), new Installer(host));
-        return new HostConfig(
+        AddressChange.Settings own = addresses(host);
+return new HostConfig(
                 host,
                 "",
                 pool,
                 capacityBytes,
                 export,
-                new Address.Tcp(host, LISTEN_PORT),
-                new Address.Tcp(host, LISTEN_PORT + 1),
+                own.listen(), own.monitor(), own.former(),
                 null,
-                new ArbiterOptions(etcd.options().members(), null, null, certificates(host), null),
+                new ArbiterOptions(own.etcd() == null ? etcd.options().members() : List.copyOf(own.etcd().members()), null, null, certificates(host), null),
                 keys.tls(),
                 false,
                 keys.ring().current().fingerprint(),
                 heartbeatTimeout,
                 replaceAfter,
                 keys);
+    }
+
+    /// Returns the addresses in a host's files.
+    public AddressChange.Settings addresses(String host) {
+        return addresses.getOrDefault(host, new AddressChange.Settings(new Address.Tcp(host, LISTEN_PORT), List.of(), null, null));
+    }
+
+    public void setAddresses(String host, AddressChange.Settings next) {
+        addresses.put(host, next);
     }
 
     /// Whether a host accepts a new connection from another.
@@ -143,10 +154,7 @@ public final class SimulatedKeys {
     private KeyFiles files(String host) {
         return new KeyFiles(
                 directory.resolve(host).resolve(KeyRing.FILE),
-                etcd.isManaged ? certificates(host) : null,
-                host,
-                null,
-                null);
+                etcd.isManaged ? certificates(host) : null, addresses(host).listen().host(), null, null);
     }
 
     private void write(String host, KeyRing ring) throws IOException {
@@ -162,7 +170,7 @@ public final class SimulatedKeys {
         etcd.elect();
     }
 
-    private void restartMember(String host) {
+    public void restartMember(String host) { etcd.bind(host, addresses(host).listen().host());
         trusted.put(host, ring(host));
         etcd.setStopped(host, true);
         Simulator.Timer _ = Simulator.current().after(RESTART_TIME, () -> etcd.setStopped(host, false));

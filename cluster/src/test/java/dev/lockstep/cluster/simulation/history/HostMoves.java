@@ -24,7 +24,8 @@ record HostMoves(Operator operator, Faults faults) {
                 new Move("resume", 2, () -> resume(operator.anyHost().name())),
                 new Move("remove a host", 1, () -> remove(operator.anyHost().name(), false)),
                 new Move("add a host", 2, this::add),
-                new Move("rotate the key", 2, this::rotateKey),
+                new Move("set an address", 2, this::setAddress),
+new Move("rotate the key", 2, this::rotateKey),
                 new Move("shut down", 1, this::shutDown),
                 new Move("status", 2, faults::checkStatus),
                 new Move("wait", 2, () -> Time.sleep(Duration.ofSeconds(operator.oneIn(4) ? 200 : 30))));
@@ -94,6 +95,16 @@ record HostMoves(Operator operator, Faults faults) {
         try (Connection connection = operator.site().host(inviter).accept(inviter)) {
             operator.site().keys().join(name, inviter, connection);
         }
+    }
+
+    private void setAddress() throws IOException, InterruptedException {
+        SimulatedHost host = operator.runningHost();
+        setAddress(host, host.name() + operator.any(List.of("", ".2", ".3")) + ":10900", operator.oneIn(3));
+    }
+
+    void setAddress(SimulatedHost host, String listen, boolean force) throws IOException, InterruptedException {
+        operator.run(host, "set-address %s, force %s".formatted(listen, force), _ -> host.addresses().change(listen, force));
+        operator.expect("%s is at %s".formatted(host.name(), listen), catalog -> catalog.presentHosts(host.name()::equals).stream().anyMatch(it -> it.listen().equals(listen)));
     }
 
     void addEtcd(SimulatedHost host) throws IOException, InterruptedException {

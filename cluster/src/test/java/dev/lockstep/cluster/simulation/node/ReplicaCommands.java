@@ -208,6 +208,11 @@ final class ReplicaCommands implements MemberNode {
     }
 
     @Override
+    public void setAddresses(List<Member> members) throws IOException, InterruptedException {
+        order(new Order.SetAddresses(members));
+    }
+
+    @Override
     public void removeMember(String name, boolean force) throws IOException, InterruptedException {
         boolean _ = force
                 || replica.await(node -> node.role() != Role.PRIMARY || node.state() != State.WAITING, PAIRING_NANOS);

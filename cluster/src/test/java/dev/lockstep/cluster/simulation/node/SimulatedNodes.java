@@ -155,7 +155,7 @@ final class SimulatedNodes implements Nodes {
         if (!served.identity().id().equals(identity.id())) {
             throw new IllegalStateException("cannot serve '%s': another volume still has that name".formatted(volume));
         }
-        served.addMembers(members);
+        served.setAddresses(members);
     }
 
     private SimulatedVolume entry(String volume, VolumeIdentity identity) {

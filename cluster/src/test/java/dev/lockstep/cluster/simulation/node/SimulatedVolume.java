@@ -76,6 +76,7 @@ final class SimulatedVolume implements ServedVolume, Exports {
 
     private final VolumeIdentity identity;
     private final SortedSet<String> members = new TreeSet<>();
+private List<Member> addresses = List.of();
     private PrimaryPath.@Nullable Route route;
     private @Nullable Identity history;
     private @Nullable Nonce requiredGeneration;
@@ -92,6 +93,16 @@ final class SimulatedVolume implements ServedVolume, Exports {
         this.host = host;
         this.name = name;
         this.identity = identity;
+    }
+
+    /// Whether the service has set the address at which a host listens, or none.
+    boolean hasAddressOf(SimulatedNodes other) {
+        return addresses.stream().noneMatch(it -> it.name().equals(other.name) && !it.monitor().equals(other.config.monitor().toString()));
+    }
+
+    void setAddresses(List<Member> next) {
+        addresses = next;
+        addMembers(next);
     }
 
     void addMembers(List<Member> more) {

@@ -75,7 +75,7 @@ final class World {
                 0,
                 EXPORT,
                 Address.parse(member.listen()),
-                Address.parse(member.monitor()),
+                Address.parse(member.monitor()), List.of(),
                 null,
                 etcd.options(),
                 PairTls.NONE,

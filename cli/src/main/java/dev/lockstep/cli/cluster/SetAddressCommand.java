@@ -1,0 +1,128 @@
+package dev.lockstep.cli.cluster;
+
+import dev.lockstep.cluster.access.KeyFiles;
+import dev.lockstep.cluster.call.Network;
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.setup.AddressChange.Settings;
+import java.io.Closeable;
+import picocli.CommandLine.Command;
+import picocli.CommandLine.Option;
+import picocli.CommandLine.Parameters;
+
+/// `lockstep cluster set-address`.
+@Command(
+        name = "set-address",
+        description = {
+            "Change the address at which the other hosts reach this one.",
+            "",
+            "Run it as root, on one host at a time. The old address may be gone already. It restarts this host's service and its member of etcd,"
+                    + " while the other hosts serve. The replicas receive only the writes that they have missed.",
+            "",
+            "If the command is interrupted, run it again. To go back, run it with the old address. If LOCKSTEP_CONFIG_DIR is set, it prints"
+                    + " what to restart."
+        },
+        footer = {"", "Example:", "  lockstep cluster set-address 10.1.0.11"})
+final class SetAddressCommand implements Callable<Integer> {
+    @Parameters(paramLabel = "IP[:PORT]", description = "An address of this host. Default port: the present one.")
+    private String address = "";
+
+    @Option(names = "--force", description = "Proceed even if another host is offline, or if guests, mounts, volumes or etcd have to wait for the restart.")
+    private boolean force;
+
+    @Override
+    public Integer call() throws IOException, InterruptedException {
+        ServerConfig _ = ClusterOption.readDefault();
+        Path directory = Objects.requireNonNull(ClusterOption.defaultFile().getParent());
+        if (SystemServices.manages(directory)) {
+            SystemServices.check(false);
+        }
+        HostSetup.withLock(directory, () -> run(directory));
+        return 0;
+    }
+
+    private void run(Path directory) throws IOException, InterruptedException {
+        HostConfig config = ServeCommand.parse(List.of(OptionFile.OPTION, ClusterOption.defaultFile().toString()));
+        Address.Tcp target = HostAddress.parse("the address", address, config.listen() instanceof Address.Tcp tcp ? tcp.port() : SetupOptions.PORT_DEFAULT);
+        AddressChange change = new AddressChange(config, new LocalMachine(directory, config), Network.of(config.tls()), target);
+        if (change.begin(ClusterSetup.savedCatalog(config), force)) {
+            Set<String> printed = new HashSet<>();
+            Waiting.until(change::complete, line -> {
+                if (printed.add(line)) {
+                    System.err.println("lockstep cluster set-address: " + line);
+                }
+            });
+            System.out.printf("%s has the address %s.%n", config.name(), target);
+        }
+    }
+
+    private record LocalMachine(Path directory, HostConfig config) implements AddressChange.Machine {
+        @Override
+        public boolean hasAddress(String ip) throws IOException {
+            return !HostAddress.isMissing(ip);
+        }
+
+        @Override
+        public Closeable listen(Address.Tcp address) throws IOException {
+            QmpServer monitor = new QmpServer(BuildVersion.qmpVersion(), InstantSource.system());
+            Address _ = monitor.listen(address, config.tls().server(address));
+            return monitor::close;
+        }
+
+        @Override
+        public boolean hasMemberAt(Address.Tcp member) throws IOException {
+            return ManagedEtcd.isConfiguredAt(directory, member);
+        }
+
+        @Override
+        public void stop() throws IOException, InterruptedException {
+            if (SystemServices.manages(directory)) {
+                SystemServices.suspend();
+            }
+        }
+
+        /// The configuration comes last, so that the service announces no address for which etcd is not prepared.
+        @Override
+        public void write(Settings next) throws IOException {
+            Map<String, List<?>> options = new HashMap<>(Map.of("--listen", List.of(next.listen()), "--monitor", List.of(next.monitor()), "--former-address", next.former()));
+            ManagedEtcd etcd = next.etcd();
+            if (etcd != null) {
+                SetupFiles files = new SetupFiles();
+                if (next.member() != null) {
+                    etcd.renumberMember(files, directory, next.member());
+                    files.write(ManagedEtcd.settingsFile(directory).resolveSibling(KeyFiles.SOURCES), sources(etcd));
+                }
+                HostKeys keys = Objects.requireNonNull(config.keys());
+                SystemServices.keyFiles(keys.files().keyFile(), keys.files().certificates(), next.listen().host()).write(files, keys.ring());
+                options.put(EtcdOptions.URL, List.of(etcd.url()));
+            }
+            OptionFile.replace(ClusterOption.defaultFile(), options);
+        }
+
+        /// Returns the addresses from which this host reaches the members, and the one that its member has until a restart.
+        private String sources(ManagedEtcd etcd) {
+            Set<String> sources = new TreeSet<>(Set.of(EtcdMembers.ip(config.listen().toString())));
+            for (Address.Tcp member : etcd.members()) {
+                try {
+                    sources.add(HostAddress.facing(member));
+                } catch (IOException _) {
+                    // A member without a route receives no connection.
+                }
+            }
+            return String.join("\n", sources) + "\n";
+        }
+
+        @Override
+        public boolean start(Settings next) throws IOException, InterruptedException {
+            if (SystemServices.manages(directory)) {
+                SystemServices.resume(next.member() != null);
+                return true;
+            }
+            System.out.printf("Wrote the new address of %s. Stop these programs, start them again, and then repeat this command:%n", config.name());
+            if (next.member() != null) {
+                System.out.println("  " + EtcdOptions.startCommand(directory));
+            }
+            System.out.printf("  lockstep cluster serve --config %s%n", OptionFile.quote(ClusterOption.defaultFile()));
+            return false;
+        }
+    }
+}

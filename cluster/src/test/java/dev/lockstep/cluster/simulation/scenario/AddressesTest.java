@@ -1,0 +1,115 @@
+package dev.lockstep.cluster.simulation.scenario;
+
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
+import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.lockstep.cluster.simulation.Site;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/// `cluster set-address`.
+class AddressesTest {
+    private static void run(int hosts, boolean runsEtcd, VolumeSite.Scenario scenario) throws IOException {
+        Site.run(Seeds.get(), hosts, runsEtcd, site -> scenario.run(new VolumeSite(site)));
+    }
+
+    private static void change(VolumeSite cluster, String ip) throws IOException, InterruptedException {
+        String host = Topology.machineAt(ip);
+        cluster.site().host(host).addresses().change(ip + ":10900", false);
+        awaitHealthy(cluster);
+        assertEquals(List.of(ip + ":10901"), cluster.on(host).status().hosts().stream().filter(it -> it.name().equals(host)).map(it -> it.monitor()).toList());
+        assertEquals(List.of(), cluster.site().keys().addresses(host).former());
+    }
+
+    private static void awaitHealthy(VolumeSite cluster) throws IOException, InterruptedException {
+        for (SimulatedHost host : cluster.site().hosts()) {
+            var _ = await(() -> host.client().status().attention(), List::isEmpty);
+        }
+    }
+
+    @Slow
+    @ParameterizedTest
+    @CsvSource({"4,true,3", "3,true,1", "3,false,2", "2,true,2", "1,true,1", "1,false,1"})
+    void all_hosts_are_renumbered_in_turn_and_restarted(int hosts, boolean runsEtcd, int replicas) throws IOException {
+        run(hosts, runsEtcd, cluster -> {
+            var _ = cluster.create(replicas);
+            List<SimulatedHost> all = cluster.site().hosts();
+            for (SimulatedHost host : all.reversed()) {
+                change(cluster, host.name() + ".2");
+            }
+            all.forEach(SimulatedHost::powerOff);
+            cluster.start(all.stream().map(SimulatedHost::name).toArray(String[]::new));
+            awaitHealthy(cluster);
+            cluster.on("alpha").etcdMembers().forEach(it -> assertEquals(Topology.machineAt(it.host()) + ".2", it.host()));
+            try (BlockDevice disk = cluster.open(all.getLast().name())) {
+                write(disk, 2);
+                assertWritten(disk, 1, 2);
+            }
+        });
+    }
+
+    /// The steps are those of the command, and each write to etcd of the host's service.
+    @Slow
+    @ParameterizedTest
+    @CsvSource({"bravo.2", "bravo", "bravo.3"})
+    void an_interrupted_change_is_completed_reversed_or_replaced(String next) throws IOException {
+        run(3, true, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedHost bravo = cluster.site().host("bravo");
+            AtomicInteger left = new AtomicInteger();
+            for (int steps = 1; left.get() <= 0; steps++) {
+                left.set(steps);
+                cluster.site().setInterceptor((host, point, _) -> {
+                    if (host.equals(bravo) && (point == Site.Point.WRITE || point == Site.Point.WRITTEN) && left.decrementAndGet() == 0) {
+                        bravo.kill();
+                    }
+                });
+                try {
+                    bravo.addresses().change("bravo.2:10900", false, () -> {
+                        if (left.decrementAndGet() == 0) {
+                            throw new IOException("interrupted");
+                        }
+                    });
+                } catch (IOException e) {
+                    if (left.get() > 0) {
+                        throw e;
+                    }
+                }
+                cluster.site().setInterceptor((_, _, _) -> {});
+                change(cluster, next);
+                assertEquals(next, cluster.on("alpha").etcdMembers().get(1).host());
+                change(cluster, "bravo");
+            }
+            try (BlockDevice disk = cluster.open("bravo")) {
+                assertWritten(disk, 1);
+            }
+        });
+    }
+
+    @Test
+    void a_change_is_checked_first_and_advised_for_an_edited_address() throws IOException {
+        run(3, true, cluster -> {
+            var _ = cluster.create(3);
+            SimulatedHost bravo = cluster.site().host("bravo");
+            BooleanSupplier untouched = bravo.sameProcess();
+            assertRejected("does not have that address", () -> bravo.addresses().change("alpha:10900", true));
+            cluster.site().topology().setCut("bravo", "charlie", true);
+            assertRejected("charlie cannot connect to bravo.2:", () -> bravo.addresses().change("bravo.2:10900", true));
+            cluster.site().topology().repairLinks();
+            cluster.site().host("charlie").powerOff();
+            for (String risk : List.of("charlie does not respond", "etcd has no majority without", "vm1 cannot serve without")) {
+                assertRejected(risk, () -> change(cluster, "bravo.2"));
+            }
+            assertTrue(untouched.getAsBoolean());
+
+            bravo.kill();
+            cluster.site().keys().setAddresses("bravo", new AddressChange.Settings(new Address.Tcp("bravo.2", 10900), List.of(), null, null));
+            cluster.start("charlie", "bravo");
+            cluster.awaitAttention("bravo", "run `lockstep cluster set-address bravo.2:10900`");
+            change(cluster, "bravo.2");
+        });
+    }
+}
