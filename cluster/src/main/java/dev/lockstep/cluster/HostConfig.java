@@ -9,6 +9,7 @@ import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// The configuration of one host.

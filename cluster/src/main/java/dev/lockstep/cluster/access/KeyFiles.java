@@ -4,6 +4,7 @@ import dev.lockstep.block.DirectorySync;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /// A host's key file, and the certificates for etcd that follow from it.

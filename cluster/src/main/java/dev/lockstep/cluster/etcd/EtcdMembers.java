@@ -1,17 +1,24 @@
 package dev.lockstep.cluster.etcd;
 
+import dev.lockstep.control.command.Command.Nothing;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.EtcdMember.State;
+import dev.lockstep.cluster.access.HostKeys;
+import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdClient;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;

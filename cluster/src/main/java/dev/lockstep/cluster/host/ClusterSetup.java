@@ -2,11 +2,15 @@ package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.access.KeyRecord;
+import dev.lockstep.cluster.advice.Action;
+import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogFault;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.util.Optional;

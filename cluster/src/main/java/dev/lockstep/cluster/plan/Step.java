@@ -1,5 +1,8 @@
 package dev.lockstep.cluster.plan;
 
+import dev.lockstep.colo.machine.Member;
+import java.util.List;
+
 /// An idempotent command for the local replica of a volume.
 ///
 /// @hidden

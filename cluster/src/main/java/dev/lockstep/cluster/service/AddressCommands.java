@@ -1,9 +1,33 @@
 package dev.lockstep.cluster.service;
 
+import dev.lockstep.cluster.EtcdHealth;
+import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.call.Call;
+import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.etcd.EtcdMembers;
+import dev.lockstep.cluster.guest.GuestService;
+import dev.lockstep.cluster.host.HostCalls;
+import dev.lockstep.cluster.host.HostReport;
+import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.setup.AddressChange;
+import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Stream;
 
 /// The checks that an [AddressChange] requests before and after it restarts a host.
 record AddressCommands(LocalHost host, EtcdMembers etcd, GuestService guests) {

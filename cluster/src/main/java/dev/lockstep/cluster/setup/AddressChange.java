@@ -1,11 +1,29 @@
 package dev.lockstep.cluster.setup;
 
+import dev.lockstep.control.command.Command.Nothing;
+import dev.lockstep.block.Closer;
+import dev.lockstep.cluster.ClusterClient;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.Feature;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.etcd.EtcdMembers;
+import dev.lockstep.cluster.host.HostCalls;
+import dev.lockstep.control.command.Argument;
+import dev.lockstep.nbd.Address;
 import java.io.Closeable;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Gives this host another address: the steps of `cluster set-address`, which need no running service.
 ///

@@ -9,6 +9,7 @@ import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.net.ServerSocket;

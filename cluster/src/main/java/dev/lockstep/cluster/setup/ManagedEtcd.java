@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.setup;
 
+import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyRing;

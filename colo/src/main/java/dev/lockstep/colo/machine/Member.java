@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import java.util.List;
 import java.util.regex.Pattern;
 
 /// One member of a replicated volume. The state machine does not interpret the addresses.

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.machine;
 
+import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 
