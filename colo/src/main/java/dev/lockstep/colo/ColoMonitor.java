@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.control.Daemon;
 import dev.lockstep.control.QuorumEvents;
 import dev.lockstep.control.command.Command;

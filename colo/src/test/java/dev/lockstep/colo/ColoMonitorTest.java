@@ -12,6 +12,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.memory.NullDevice;
 import dev.lockstep.block.quorum.QuorumEvent;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
+import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Role;

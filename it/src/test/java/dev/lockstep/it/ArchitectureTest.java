@@ -91,10 +91,10 @@ class ArchitectureTest {
     void the_pair_does_not_depend_on_the_supervisor() {
         noClasses()
                 .that()
-                .resideOutsideOfPackages("dev.lockstep.colo.vm", "dev.lockstep.cli..")
+                .resideOutsideOfPackages("dev.lockstep.colo.vm..", "dev.lockstep.cli..")
                 .should()
                 .dependOnClassesThat()
-                .resideInAPackage("dev.lockstep.colo.vm")
+                .resideInAPackage("dev.lockstep.colo.vm..")
                 .check(PRODUCT);
     }
 

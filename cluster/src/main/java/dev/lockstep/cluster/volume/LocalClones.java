@@ -9,7 +9,7 @@ import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.snapshot.Clone;
 import dev.lockstep.cluster.snapshot.Snapshot;
-import dev.lockstep.colo.node.ImageLayer;
+import dev.lockstep.colo.disk.ImageLayer;
 import java.io.IOException;
 import java.util.Map;
 import java.util.Optional;

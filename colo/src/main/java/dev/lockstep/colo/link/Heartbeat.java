@@ -2,10 +2,10 @@ package dev.lockstep.colo.link;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.QmpClient;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;

@@ -2,11 +2,11 @@ package dev.lockstep.colo.link;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Message;
 import dev.lockstep.colo.machine.Nonce;
+import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;

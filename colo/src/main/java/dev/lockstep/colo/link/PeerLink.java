@@ -1,8 +1,8 @@
 package dev.lockstep.colo.link;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Message;
+import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;

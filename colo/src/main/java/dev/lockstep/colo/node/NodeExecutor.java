@@ -6,12 +6,15 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.Actor;
-import dev.lockstep.colo.ArbiterComparison;
 import dev.lockstep.colo.ColoMonitor;
-import dev.lockstep.colo.LinkProtocol;
-import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.arbiter.Fence;
+import dev.lockstep.colo.disk.DiskDamage;
+import dev.lockstep.colo.disk.IoWatchdog;
+import dev.lockstep.colo.disk.PairNodes;
+import dev.lockstep.colo.disk.WatchedDisk;
+import dev.lockstep.colo.history.NodeJournal;
+import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.link.PeerConnection;
 import dev.lockstep.colo.machine.Action;
@@ -31,10 +34,12 @@ import dev.lockstep.colo.machine.Step;
 import dev.lockstep.colo.machine.StepInput;
 import dev.lockstep.colo.machine.StoredState;
 import dev.lockstep.colo.machine.entry.Machine;
-import dev.lockstep.colo.primary.BackfillRate;
 import dev.lockstep.colo.primary.PrimaryExecutor;
+import dev.lockstep.colo.protocol.ArbiterComparison;
+import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.colo.secondary.SecondaryExecutor;
 import dev.lockstep.colo.store.StateFile;
+import dev.lockstep.colo.verify.BackfillRate;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
@@ -101,9 +106,17 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         resyncRate = options.resyncRate;
         upkeep = new ChecksumUpkeep(options, this, monitor);
         checksums = resources.add(new NodeChecksums(
-                options, nodes, stateFile, () -> path().outOfSync().markedRanges(), upkeep::connect));
-        journal = resources.add(
-                new NodeJournal(options, stateFile, hosting != null, options.imageLayer.over(checksums.disk())));
+                options.checksumSettings(),
+                nodes,
+                stateFile,
+                () -> path().outOfSync().markedRanges(),
+                upkeep::connect));
+        journal = resources.add(new NodeJournal(
+                options.state,
+                options.snapshotSpace,
+                stateFile,
+                hosting != null,
+                options.imageLayer.over(checksums.disk())));
         rebuildLimit = hosting == null ? null : hosting.rebuilds();
         backfillRate = hosting == null ? new BackfillRate() : hosting.backfill();
         monitor.register(journal.commands(rebuildLimit));

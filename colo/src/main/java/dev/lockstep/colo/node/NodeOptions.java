@@ -11,6 +11,8 @@ import dev.lockstep.colo.OptionRules;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
+import dev.lockstep.colo.disk.ImageLayer;
+import dev.lockstep.colo.integrity.NodeChecksums;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Checkpoints;
 import dev.lockstep.colo.machine.Member;
@@ -508,5 +510,10 @@ public final class NodeOptions {
         public NodeOptions build() {
             return new NodeOptions(this);
         }
+    }
+
+    NodeChecksums.Settings checksumSettings() {
+        return new NodeChecksums.Settings(
+                state, !settings.members().self().isEmpty(), force && role.equals(Optional.of(Role.PRIMARY)));
     }
 }

@@ -1,6 +1,6 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.ReplicaState;

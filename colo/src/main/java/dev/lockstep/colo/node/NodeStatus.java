@@ -1,17 +1,17 @@
 package dev.lockstep.colo.node;
 
 import dev.lockstep.block.checksum.Integrity;
-import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.SecondaryOptions.Buffers;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.Advice;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.colo.primary.PrimaryExecutor;
-import dev.lockstep.colo.primary.VerifyResult;
 import dev.lockstep.colo.secondary.CheckpointBuffers;
+import dev.lockstep.colo.verify.VerifyResult;
 import dev.lockstep.colo.volume.Volume;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;

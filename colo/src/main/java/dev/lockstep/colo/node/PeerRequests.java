@@ -1,9 +1,7 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.colo.Actor;
-import dev.lockstep.colo.ArbiterComparison;
-import dev.lockstep.colo.LinkProtocol;
-import dev.lockstep.colo.PairNodes;
+import dev.lockstep.colo.actor.Actor;
+import dev.lockstep.colo.disk.PairNodes;
 import dev.lockstep.colo.machine.BufferUse;
 import dev.lockstep.colo.machine.Diverged;
 import dev.lockstep.colo.machine.Event;
@@ -14,6 +12,9 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.Role;
+import dev.lockstep.colo.protocol.ArbiterComparison;
+import dev.lockstep.colo.protocol.LinkProtocol;
+import dev.lockstep.colo.resync.DivergedWrites;
 import dev.lockstep.qmp.Caller;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;

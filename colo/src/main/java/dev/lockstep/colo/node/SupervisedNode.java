@@ -1,7 +1,7 @@
 package dev.lockstep.colo.node;
 
-import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.ColoMonitor;
+import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.link.Peer;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Order;

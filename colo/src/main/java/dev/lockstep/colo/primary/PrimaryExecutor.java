@@ -8,10 +8,11 @@ import dev.lockstep.block.checksum.BadBlock;
 import dev.lockstep.block.checksum.ChecksumFile;
 import dev.lockstep.block.filter.throttle.ThrottleGroup;
 import dev.lockstep.block.quorum.QuorumEvent;
-import dev.lockstep.colo.GuestGate;
-import dev.lockstep.colo.PairNodes;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Status;
+import dev.lockstep.colo.disk.GuestGate;
+import dev.lockstep.colo.disk.PairNodes;
+import dev.lockstep.colo.integrity.BlockRecovery;
 import dev.lockstep.colo.link.MemberAddresses;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.DiskState;
@@ -22,6 +23,21 @@ import dev.lockstep.colo.machine.Mode;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.ReplicaState;
 import dev.lockstep.colo.machine.State;
+import dev.lockstep.colo.replication.PairDevice;
+import dev.lockstep.colo.replication.ReplicatedRequest;
+import dev.lockstep.colo.resync.Periodic;
+import dev.lockstep.colo.resync.ResyncIo;
+import dev.lockstep.colo.tracking.AttachedPeer;
+import dev.lockstep.colo.tracking.LocalDisk;
+import dev.lockstep.colo.tracking.PairListener;
+import dev.lockstep.colo.tracking.Tracking;
+import dev.lockstep.colo.verify.BackfillRate;
+import dev.lockstep.colo.verify.ChecksumBackfill;
+import dev.lockstep.colo.verify.JournalledVerification;
+import dev.lockstep.colo.verify.Verifier;
+import dev.lockstep.colo.verify.VerifyRequest;
+import dev.lockstep.colo.verify.VerifyResult;
+import dev.lockstep.colo.verify.VerifyStep;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.BitSet;
@@ -366,7 +382,7 @@ public final class PrimaryExecutor implements AutoCloseable {
             LOG.info(
                     "this disk may lack acknowledged writes after a crash; copying up to {} bytes back from the secondary",
                     pair.outOfSync().bytes());
-            pair.resyncIo(source).copyBack();
+            new ResyncIo(pair, source).copyBack();
             flushAttached(ticket);
         }
     }

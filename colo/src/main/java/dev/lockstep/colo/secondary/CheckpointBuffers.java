@@ -5,7 +5,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.file.Flusher;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.overlay.ByteBudget;
-import dev.lockstep.colo.GuestGate;
+import dev.lockstep.colo.disk.GuestGate;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import java.util.Objects;

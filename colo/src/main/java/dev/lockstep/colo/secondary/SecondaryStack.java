@@ -4,7 +4,7 @@ import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.GuestGate;
+import dev.lockstep.colo.disk.GuestGate;
 import dev.lockstep.colo.machine.Identity;
 import java.util.Objects;
 import java.util.Optional;

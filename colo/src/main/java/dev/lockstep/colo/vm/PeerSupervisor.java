@@ -3,6 +3,8 @@ package dev.lockstep.colo.vm;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.colo.link.Peer;
+import dev.lockstep.colo.vm.qemu.Qemu;
+import dev.lockstep.colo.vm.qemu.Unsupported;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpClient;

@@ -1,9 +1,14 @@
 package dev.lockstep.colo.vm;
 
-import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.Signal;
+import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.node.SupervisedNode;
+import dev.lockstep.colo.vm.qemu.CheckpointParser;
+import dev.lockstep.colo.vm.qemu.ColoMessage;
+import dev.lockstep.colo.vm.qemu.Flash;
+import dev.lockstep.colo.vm.qemu.StreamCursor;
+import dev.lockstep.colo.vm.qemu.Unsupported;
 import java.io.DataInputStream;
 import java.io.IOException;
 import java.net.UnixDomainSocketAddress;

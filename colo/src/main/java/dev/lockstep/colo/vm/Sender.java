@@ -1,14 +1,19 @@
 package dev.lockstep.colo.vm;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.colo.Actor;
 import dev.lockstep.colo.Signal;
+import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Order;
 import dev.lockstep.colo.machine.Timing;
 import dev.lockstep.colo.node.SupervisedNode;
 import dev.lockstep.colo.vm.Situation.Protection;
 import dev.lockstep.colo.vm.Situation.StreamState;
+import dev.lockstep.colo.vm.qemu.CheckpointParser;
+import dev.lockstep.colo.vm.qemu.ColoMessage;
+import dev.lockstep.colo.vm.qemu.Flash;
+import dev.lockstep.colo.vm.qemu.StreamCursor;
+import dev.lockstep.colo.vm.qemu.Unsupported;
 import java.io.BufferedInputStream;
 import java.io.DataInputStream;
 import java.io.EOFException;

@@ -1,5 +1,6 @@
 package dev.lockstep.colo.vm;
 
+import dev.lockstep.colo.vm.qemu.QemuCommand;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;

@@ -1,6 +1,7 @@
 package dev.lockstep.colo.vm;
 
 import dev.lockstep.colo.node.SupervisedNode;
+import dev.lockstep.colo.vm.qemu.Unsupported;
 import java.math.BigDecimal;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;

@@ -7,7 +7,7 @@ import dev.lockstep.block.Extent;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.filter.FilterDevice;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Membership;

@@ -3,7 +3,7 @@ package dev.lockstep.colo.volume;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.Actor;
+import dev.lockstep.colo.actor.Actor;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.WriteLoss;

@@ -9,7 +9,7 @@ import dev.lockstep.block.BlockException;
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.checksum.ChecksumDevice;
 import dev.lockstep.colo.machine.CheckedDisk.Rot;
-import dev.lockstep.colo.primary.PrimaryBlocks;
+import dev.lockstep.colo.resync.PrimaryBlocks;
 import java.nio.ByteBuffer;
 import java.util.HashMap;
 import java.util.List;

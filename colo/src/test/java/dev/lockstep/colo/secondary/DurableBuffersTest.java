@@ -24,7 +24,7 @@ import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.block.overlay.BufferStore;
 import dev.lockstep.block.overlay.DurableStore;
 import dev.lockstep.block.overlay.MapHeader;
-import dev.lockstep.colo.GuestGate;
+import dev.lockstep.colo.disk.GuestGate;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Identity;
 import dev.lockstep.colo.machine.Nonce;

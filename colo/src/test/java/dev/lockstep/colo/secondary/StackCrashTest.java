@@ -16,7 +16,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.crash.CrashStates;
 import dev.lockstep.block.crash.GuestHistory;
 import dev.lockstep.block.graph.Gate;
-import dev.lockstep.colo.GuestGate;
+import dev.lockstep.colo.disk.GuestGate;
 import dev.lockstep.colo.machine.DurableRecord;
 import dev.lockstep.colo.machine.Standing;
 import java.nio.ByteBuffer;

@@ -1,8 +1,6 @@
 package dev.lockstep.cluster.simulation.node;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import dev.lockstep.colo.ArbiterComparison;
-import dev.lockstep.colo.LinkProtocol;
 import dev.lockstep.colo.machine.Action;
 import dev.lockstep.colo.machine.Event;
 import dev.lockstep.colo.machine.Event.FailureSource;
@@ -11,6 +9,8 @@ import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.machine.Refusal;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.machine.Timing;
+import dev.lockstep.colo.protocol.ArbiterComparison;
+import dev.lockstep.colo.protocol.LinkProtocol;
 import dev.lockstep.qmp.Json;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;

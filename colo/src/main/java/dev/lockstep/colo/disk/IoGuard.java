@@ -1,0 +1,23 @@
+package dev.lockstep.colo.disk;
+
+import dev.lockstep.block.BlockException;
+
+/// Runs local I/O that may hang, so that it times out and does not keep its caller from a handover.
+///
+/// @hidden
+@FunctionalInterface
+public interface IoGuard {
+    /// Runs I/O without a time-out.
+    IoGuard NONE = (_, io) -> io.run();
+
+    /// Blocking I/O.
+    @FunctionalInterface
+    interface Io {
+        void run() throws BlockException;
+    }
+
+    /// Runs `io`, which may continue on another thread after this method has thrown.
+    ///
+    /// @param subject the file, for messages
+    void run(String subject, Io io) throws BlockException;
+}

@@ -1,0 +1,72 @@
+package dev.lockstep.colo.history;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.colo.actor.Actor;
+import dev.lockstep.colo.disk.DiskDamage;
+import dev.lockstep.colo.machine.Nonce;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+
+/// The snapshots of a running `ReplicaNode`. Thread-safe.
+///
+/// @hidden
+public final class NodeSnapshots extends SnapshotOrders {
+    private final NodeJournal journal;
+    private final DiskDamage damage;
+
+    public NodeSnapshots(String volume, Actor actor, NodeJournal journal, DiskDamage damage) {
+        super(volume, actor);
+        this.journal = journal;
+        this.damage = damage;
+    }
+
+    @Override
+    public List<Held> list() {
+        return damage.pending().isPresent() ? List.of() : journal.held();
+    }
+
+    @Override
+    public boolean isReclaiming(Set<String> deleted) {
+        return journal.isReclaiming(deleted);
+    }
+
+    @Override
+    public BlockDevice open(Nonce id) throws BlockException {
+        Optional<String> lost = damage.pending();
+        if (lost.isPresent()) {
+            throw new BlockException(BlockException.Kind.CORRUPT, lost.get());
+        }
+        return journal.open(id);
+    }
+
+    @Override
+    public List<Extent> changes(Nonce older, Nonce newer, long offset) throws BlockException {
+        return journal.changes(older, newer, offset);
+    }
+
+    @Override
+    public RevertNeeds revertNeeds(Nonce id, boolean verifies) throws BlockException {
+        return new RevertNeeds(
+                journal.revertBytes(id, verifies),
+                journal.lost(id).stream().mapToLong(Extent::length).sum());
+    }
+
+    @Override
+    public List<Nonce> doubted() {
+        return journal.doubted();
+    }
+
+    @Override
+    public void trust(Nonce id) throws BlockException {
+        journal.trustImage(id);
+    }
+
+    @Override
+    public void retain(Set<Nonce> wanted, Set<Nonce> deleted) {
+        journal.upkeep.setWanted(wanted);
+        super.retain(wanted, deleted);
+    }
+}

@@ -1,0 +1,258 @@
+package dev.lockstep.colo.integrity;
+
+import static dev.lockstep.block.checksum.ChecksumFile.BLOCK_BYTES;
+
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.BadBlock;
+import dev.lockstep.block.checksum.BlockCopy;
+import dev.lockstep.block.checksum.BlockCopy.Check;
+import dev.lockstep.block.checksum.BlockVerdict;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
+import dev.lockstep.block.checksum.ChecksumDevice;
+import dev.lockstep.colo.Side;
+import dev.lockstep.colo.tracking.AttachedPeer;
+import dev.lockstep.colo.tracking.LocalDisk;
+import dev.lockstep.colo.tracking.OutOfSyncTracker;
+import java.nio.ByteBuffer;
+import java.util.BitSet;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/// Handles the blocks that fail their check on the primary or on one peer, as [BlockVerdict] decides.
+///
+/// A range begins at a block, and its buffer at index 0. The caller has locked it in [OutOfSyncTracker#ranges].
+///
+/// @hidden
+public final class BlockRecovery {
+    private final LocalCopy local;
+    private final AttachedPeer peer;
+
+    public BlockRecovery(LocalCopy local, AttachedPeer peer) {
+        this.local = local;
+        this.peer = peer;
+    }
+
+    private static ByteBuffer block(ByteBuffer data, int index) {
+        return data.slice(index, Math.min(BLOCK_BYTES, data.limit() - index));
+    }
+
+    /// Whether the primary has an undecided block in a range. It does not block.
+    public boolean hasUndecided(long offset, long length) {
+        return !local.replacesPeer()
+                && local.checksums()
+                        .filter(it -> it.isUndecided(offset, length))
+                        .isPresent();
+    }
+
+    /// Returns the bytes of a range, counted from its start, that are undecided on both disks. Neither has received a
+    /// write there that the other lacks, and either may have the only good copy.
+    private BitSet undecided(long offset, int length) throws BlockException {
+        BitSet bytes = new BitSet();
+        try (BlockDevice scrub = hasUndecided(offset, length) ? open(ScrubDevice.EXPORT_SUFFIX) : null) {
+            BitSet theirs = scrub == null ? new BitSet() : ScrubDevice.undecided(scrub, offset, length);
+            theirs.stream()
+                    .map(block -> block * BLOCK_BYTES)
+                    .filter(at -> hasUndecided(offset + at, 1))
+                    .forEach(at -> bytes.set(at, at + BLOCK_BYTES));
+        }
+        return bytes;
+    }
+
+    /// Removes the blocks that are undecided on both disks from the differing parts of a range.
+    public void omitUndecided(long offset, int length, List<Side.Range> differing) throws BlockException {
+        BitSet undecided = undecided(offset, length);
+        if (!undecided.isEmpty()) {
+            BitSet bytes = new BitSet();
+            differing.forEach(
+                    it -> bytes.set((int) (it.offset() - offset), (int) (it.offset() + it.length() - offset)));
+            bytes.andNot(undecided);
+            differing.clear();
+            OutOfSyncTracker.forEachRun(bytes, (from, to) -> differing.add(new Side.Range(offset + from, to - from)));
+        }
+    }
+
+    /// Reads a range in which the primary has bad blocks. One that no peer can supply is marked as lost on this peer.
+    ///
+    /// @param readable receives the other parts of the range
+    public void readAroundBadBlocks(long offset, ByteBuffer data, List<Side.Range> readable) throws BlockException {
+        BitSet lost = new BitSet();
+        for (int at = 0; at < data.limit(); at += BLOCK_BYTES) {
+            ByteBuffer block = block(data, at);
+            lost.set(at, at + block.limit(), !BadBlock.tryRead(local::readLocked, offset + at, block));
+        }
+        if (!lost.isEmpty()) {
+            markLost(offset, lost);
+        }
+        lost.flip(0, data.limit());
+        OutOfSyncTracker.forEachRun(lost, (from, to) -> readable.add(new Side.Range(offset + from, to - from)));
+    }
+
+    private void markLost(long offset, BitSet bytes) throws BlockException {
+        // A drive that has failed as a whole fails this too, and has lost no single blocks.
+        local.gate.flush();
+        BlockException disconnected = peer.gate.failure();
+        if (disconnected != null) {
+            // The peer's copy has not been read, and may be good.
+            throw disconnected;
+        }
+        try (BlockDevice export = peer.exports.open(RecoveryExport.EXPORT_SUFFIX)) {
+            for (int from = bytes.nextSetBit(0), to; from >= 0; from = bytes.nextSetBit(to)) {
+                to = bytes.nextClearBit(from);
+                export.write(offset + from, proofs(offset + from, to - from), WriteFlag.NONE);
+            }
+        } catch (BlockException e) {
+            throw new BlockException(
+                    e.kind(),
+                    "cannot mark the block at offset %d as lost on %s: %s; upgrade that member, or overwrite the block"
+                            .formatted(offset + bytes.nextSetBit(0), peer.member, e.getMessage()),
+                    e);
+        }
+    }
+
+    /// Returns the data of the write that marks a range as lost.
+    private ByteBuffer proofs(long offset, int length) throws BlockException {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        ByteBuffer proofs = ByteBuffer.allocate(length);
+        for (int at = 0; checksums != null && at + Integer.BYTES <= length; at += BLOCK_BYTES) {
+            proofs.putInt(at, checksums.evidence().proof(offset + at));
+        }
+        return proofs;
+    }
+
+    /// Whether another copy of a range may have better evidence than the primary's. It does not block.
+    public boolean needsVerdict(long offset, long length) {
+        return local.checksums()
+                .filter(it -> local.comparison.isRunning()
+                        || (it.evidence().hasUnverified(offset, length)
+                                && !witnesses(it, offset, length).isEmpty()))
+                .isPresent();
+    }
+
+    /// Returns the peers whose copies count. One that is not in sync may differ in a write that was never acknowledged,
+    /// so it counts only against data that a crash has left in doubt.
+    private List<AttachedPeer> witnesses(ChecksumDevice checksums, long offset, long length) {
+        boolean followsCrash = local.comparison.isRunning() || checksums.isUnsettled(offset, length);
+        return local.peers().stream()
+                .filter(it -> !it.wasOutdated && (it.inSync || (it.repairSource && followsCrash)))
+                .toList();
+    }
+
+    /// Replaces the differing blocks in which the primary is wrong, in the buffer and on all disks. The caller's lock
+    /// is exclusive.
+    ///
+    /// @return the blocks, counted from the offset, in which nothing decides between the primary and a peer in sync
+    public BitSet correctPrimary(long offset, ByteBuffer data, List<Side.Range> differing) throws BlockException {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        BitSet disputed = new BitSet();
+        if (checksums == null || differing.isEmpty()) {
+            return disputed;
+        }
+        local.comparison.awaitVoters();
+        List<AttachedPeer> witnesses = witnesses(checksums, offset, data.limit());
+        RangeCopies copies = new RangeCopies(local, witnesses, offset, data);
+        BlockRewrites rewrites = new BlockRewrites(offset, data);
+        boolean serves = !local.comparison.isRunning();
+        boolean allInSync = witnesses.stream().allMatch(it -> it.inSync);
+        for (Side.Range range : differing) {
+            for (long at = range.offset(); at < range.offset() + range.length(); at += BLOCK_BYTES) {
+                int block = (int) ((at - offset) / BLOCK_BYTES);
+                Check own = checksums.evidence().check(at, RangeCopies.block(data, block));
+                if (serves && own == Check.CHECKED) {
+                    continue;
+                }
+                // A peer that is not in sync may differ without damage, so one copy must be chosen.
+                BlockVerdict verdict = allInSync
+                        ? BlockVerdict.of(copies.evidence(block, own), Voters.INDEPENDENT, BlockVerdict.NONE)
+                        : BlockVerdict.of(copies.evidence(block, own), Voters.ALL, 0);
+                if (!verdict.isDecided()) {
+                    disputed.set(block);
+                } else if (verdict.wrong().contains(0)) {
+                    List<AttachedPeer> holders = copies.holders(verdict);
+                    boolean restores = serves
+                            && (own == Check.UNSETTLED || holders.stream().anyMatch(it -> it.inSync));
+                    rewrites.add(block, copies.copy(verdict.right()).block(block), restores, holders);
+                }
+            }
+        }
+        BlockException ended = peer.gate.failure();
+        if (ended != null) {
+            throw ended;
+        }
+        for (BlockRewrites.Run run : rewrites.runs()) {
+            local.replace(run);
+        }
+        return disputed;
+    }
+
+    /// Corrects the peer's data in a buffer, before a crashed primary copies it back. The verdict prefers the peer,
+    /// which may have newer writes. A disk that is copied back whole may have been restored, and has no vote.
+    public void keepRightBlocks(long offset, ByteBuffer ours, ByteBuffer theirs) throws BlockException {
+        ChecksumDevice checksums = local.checksums().orElse(null);
+        if (checksums == null || local.replacesPeer()) {
+            return;
+        }
+        PeerCopy copy = new PeerCopy(peer, offset, ours.limit());
+        for (int at = 0; at < ours.limit(); at += BLOCK_BYTES) {
+            ByteBuffer own = block(ours, at);
+            if (!own.equals(block(theirs, at)) && checksums.evidence().matches(offset + at, own)) {
+                List<BlockCopy> copies = List.of(
+                        BlockCopy.of(0, Check.MATCHING),
+                        BlockCopy.of(1, copy.check(at / BLOCK_BYTES, BlockCopy.Proof.NONE)));
+                if (BlockVerdict.of(copies, Voters.ALL, 1).right() == 0) {
+                    block(theirs, at).put(own);
+                }
+            }
+        }
+    }
+
+    /// Records on the peer that the checksums of some blocks, which it has just received, prove nothing.
+    public void markDisputed(long offset, BitSet blocks) throws BlockException {
+        try (BlockDevice scrub = blocks.isEmpty() ? null : open(ScrubDevice.EXPORT_SUFFIX)) {
+            if (scrub != null) {
+                for (int block : blocks.stream().toArray()) {
+                    ScrubDevice.markUndecided(scrub, offset + (long) block * BLOCK_BYTES, 1);
+                }
+                scrub.flush();
+            }
+        }
+    }
+
+    /// Returns null if the peer has no such export. Release 0.2.0-beta4 has none.
+    private @Nullable BlockDevice open(String suffix) {
+        try {
+            return peer.exports.open(suffix);
+        } catch (BlockException _) {
+            return null;
+        }
+    }
+
+    /// Rewrites a range on a peer that is in sync, except for the primary's own bad blocks. Searching for those here
+    /// would keep the range locked against the writes that replace them.
+    public void resend(long offset, int length) throws BlockException {
+        List<Extent> bad = local.checksums().map(ChecksumDevice::badBlocks).orElse(List.of());
+        ByteBuffer data = ByteBuffer.allocate(length);
+        try (BlockDevice repairs = peer.exports.open(LocalDisk.REPAIR_EXPORT_SUFFIX)) {
+            for (int at = 0; at < length; at += BLOCK_BYTES) {
+                long position = offset + at;
+                if (bad.stream().noneMatch(it -> it.offset() <= position && position < it.end())
+                        && BadBlock.tryRead(local::readLocked, position, block(data, at))) {
+                    local.mark(offset + at, 1);
+                    write(repairs, offset + at, block(data, at));
+                }
+            }
+        }
+    }
+
+    /// A write that has timed out may still arrive, so the session must end before the range is unlocked.
+    private void write(BlockDevice repairs, long offset, ByteBuffer block) throws BlockException {
+        try {
+            repairs.write(offset, block, WriteFlag.NONE);
+        } catch (BlockException e) {
+            local.lose(peer, offset, block.limit(), e);
+            throw e;
+        }
+    }
+}

@@ -1,0 +1,238 @@
+package dev.lockstep.colo.integrity;
+
+import static dev.lockstep.block.intent.WriteIntentFile.REGION_BYTES;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.DirectorySync;
+import dev.lockstep.block.Extent;
+import dev.lockstep.block.RangeLock;
+import dev.lockstep.block.WriteFlag;
+import dev.lockstep.block.checksum.ChecksumDevice;
+import dev.lockstep.block.filter.ResizableFilter;
+import dev.lockstep.block.intent.WriteIntentBitmap;
+import dev.lockstep.block.intent.WriteIntentFile;
+import dev.lockstep.colo.disk.IoGuard;
+import dev.lockstep.colo.machine.DurableRecord;
+import dev.lockstep.colo.store.StateFile;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.attribute.FileTime;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.BitSet;
+import java.util.List;
+import java.util.Set;
+import java.util.UUID;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// A filter that marks the regions in which a crash may separate a pair's data from its checksums.
+///
+/// A member uses its replication bitmap for that. A pair's means divergence, and its secondary has none. This filter
+/// lies below both roles, so it also sees deferred writes, rollbacks and commits.
+///
+/// The file's modification time shows until when the node has written to its images. Requests are thread-safe; the
+/// caller serialises the other methods.
+///
+/// @hidden
+public final class ChecksumMarks extends ResizableFilter {
+    /// How much later than the file an image may have been modified by the node itself.
+    private static final long TOUCHED_WITHIN_MILLIS = 2_000;
+
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
+    private final ChecksumDevice checksums;
+    private final Path path;
+
+    /// A request shares its range from before its mark until its checksums have changed.
+    private final RangeLock writers = new RangeLock();
+
+    /// Null while nothing is marked, so that a crash unsettles the whole disk.
+    private volatile @Nullable WriteIntentBitmap bitmap;
+
+    /// The baseline of a file that belongs to the checksums. It reveals the file of an earlier run.
+    private UUID baseline;
+
+    private volatile boolean needsTouch;
+
+    /// @param checksums still have the label with which they were opened
+    ChecksumMarks(ChecksumDevice checksums, Path path) {
+        super(checksums);
+        this.checksums = checksums;
+        this.path = path;
+        baseline = new UUID(1, checksums.label());
+    }
+
+    /// Whether the last run may have modified an image at a time. Call it before [#start].
+    boolean explainsModification(long epochMillis) {
+        return epochMillis <= path.toFile().lastModified() + TOUCHED_WITHIN_MILLIS;
+    }
+
+    /// Whether an image has received an earlier modification time after a crash of the last run, as from `cp -p`.
+    /// Call it before [#start].
+    boolean predatesRestore(StateFile state) {
+        long touched = path.toFile().lastModified();
+        return state.record().filter(DurableRecord::open).isPresent()
+                && state.foundMarks()
+                        .hasBackdatedFile(touched - TOUCHED_WITHIN_MILLIS, touched + TOUCHED_WITHIN_MILLIS);
+    }
+
+    /// Applies the marks that a crash has left, and begins without any for the disk's present size. No write is in
+    /// flight.
+    void start() throws IOException {
+        close();
+        WriteIntentBitmap opened = open();
+        bitmap = opened;
+        if (opened != null && !opened.baseline().equals(baseline)) {
+            opened.rebase(baseline);
+        }
+        checksums.flush();
+        checksums.useMarks(this::markedRanges);
+        baseline = new UUID(1, checksums.label());
+        if (opened != null) {
+            opened.clear(0, opened.regions());
+            opened.flush();
+            if (!opened.isDisabled()) {
+                opened.moveBaseline(baseline);
+            }
+        }
+    }
+
+    private @Nullable WriteIntentBitmap open() throws IOException {
+        try {
+            return new WriteIntentBitmap(path, WriteIntentFile.open(path, size()), size(), ChecksumMarks::warn);
+        } catch (BlockException e) {
+            delete();
+            warn(e);
+            return null;
+        }
+    }
+
+    private static void warn(BlockException cause) {
+        LOG.warn("a crash before the next start makes this node verify all its checksums: {}", cause.getMessage());
+    }
+
+    private List<Extent> markedRanges() {
+        WriteIntentBitmap marks = bitmap;
+        if (marks == null || marks.isDisabled()) {
+            return size() == 0 ? List.of() : List.of(Extent.of(0, size(), Extent.Kind.DATA));
+        }
+        List<Extent> ranges = new ArrayList<>();
+        for (long from = marks.nextMarked(0), to; from < marks.regions(); from = marks.nextMarked(to)) {
+            to = marks.nextUnmarked(from + 1, marks.regions());
+            ranges.add(Extent.of(from * REGION_BYTES, (to - from) * REGION_BYTES, Extent.Kind.DATA));
+        }
+        return ranges;
+    }
+
+    @Override
+    public void write(long offset, ByteBuffer source, Set<WriteFlag> flags) throws BlockException {
+        change(offset, source.remaining(), () -> child.write(offset, source, flags));
+    }
+
+    @Override
+    public void zero(long offset, long length, Set<WriteFlag> flags) throws BlockException {
+        change(offset, length, () -> child.zero(offset, length, flags));
+    }
+
+    @Override
+    public void discard(long offset, long length) throws BlockException {
+        change(offset, length, () -> child.discard(offset, length));
+    }
+
+    private void change(long offset, long length, IoGuard.Io io) throws BlockException {
+        try (var _ = writers.shared(offset, length)) {
+            WriteIntentBitmap marks = bitmap;
+            if (marks != null) {
+                marks.mark(offset, length);
+            }
+            io.run();
+        } finally {
+            needsTouch = true;
+        }
+    }
+
+    @Override
+    public boolean writeNow(long offset, ByteBuffer source) throws BlockException {
+        needsTouch = true;
+        try (var range = writers.tryShared(offset, source.remaining())) {
+            WriteIntentBitmap marks = bitmap;
+            return range != null
+                    && (marks == null || marks.markNow(offset, source.remaining()))
+                    && child.writeNow(offset, source);
+        }
+    }
+
+    /// An image format may write its tables here.
+    @Override
+    public void flush() throws BlockException {
+        child.flush();
+        needsTouch = true;
+    }
+
+    /// Clears the marks of the regions that have not been written since the previous sweep, once their data and their
+    /// checksums are durable. No request waits for that.
+    void sweep() throws BlockException {
+        WriteIntentBitmap marks = bitmap;
+        if (marks == null || marks.isDisabled()) {
+            return;
+        }
+        BitSet idle = new BitSet();
+        for (long at = marks.nextMarked(0); at < marks.regions(); at = marks.nextMarked(at + 1)) {
+            int region = Math.toIntExact(at);
+            ifIdle(marks, region, () -> idle.set(region));
+        }
+        if (!idle.isEmpty()) {
+            checksums.flush();
+            checksums.sync();
+            idle.stream().forEach(region -> ifIdle(marks, region, () -> marks.clear(region)));
+            marks.flush();
+        }
+    }
+
+    private void ifIdle(WriteIntentBitmap marks, long region, Runnable task) {
+        try (var unused = writers.tryExclusive(region * REGION_BYTES, REGION_BYTES)) {
+            if (unused != null && marks.isIdle(region)) {
+                task.run();
+            }
+        }
+    }
+
+    /// Whether a request may have modified an image since [#touch]. Thread-safe.
+    public boolean needsTouch() {
+        return needsTouch;
+    }
+
+    /// Records that the modifications of the images up to now are the node's own. Thread-safe.
+    public void touch() {
+        needsTouch = false;
+        try {
+            Files.setLastModifiedTime(path, FileTime.from(Instant.now()));
+        } catch (IOException e) {
+            LOG.debug("the next start may verify all checksums: {}", e.toString());
+        }
+    }
+
+    /// Stops marking, and durably deletes the file.
+    void delete() throws IOException {
+        if (Files.deleteIfExists(path)) {
+            DirectorySync.parentOf(path);
+        }
+        try (var _ = writers.exclusive(0, Long.MAX_VALUE)) {
+            close();
+            bitmap = null;
+        }
+    }
+
+    /// Closes the file. A later request that needs a new mark fails.
+    @Override
+    public void close() throws BlockException {
+        WriteIntentBitmap marks = bitmap;
+        if (marks != null) {
+            marks.close();
+        }
+    }
+}

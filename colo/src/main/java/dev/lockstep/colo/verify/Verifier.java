@@ -1,0 +1,282 @@
+package dev.lockstep.colo.verify;
+
+import dev.lockstep.block.BlockException;
+import dev.lockstep.block.checksum.BlockVerdict.Voters;
+import dev.lockstep.block.graph.Gate;
+import dev.lockstep.block.quorum.QuorumEvent;
+import dev.lockstep.colo.Side;
+import dev.lockstep.colo.disk.PairNodes;
+import dev.lockstep.colo.machine.Member;
+import dev.lockstep.colo.machine.Membership;
+import dev.lockstep.colo.replication.PairDevice;
+import dev.lockstep.colo.resync.Periodic;
+import dev.lockstep.colo.tracking.AttachedPeer;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Runs a primary's verifications, on request and in the background, and reports their results. Thread-safe.
+///
+/// A background pass overwrites no readable block, and reads at most 32 MiB/s from each disk. It pauses while the
+/// volume has peers and none is in sync.
+///
+/// @hidden
+public final class Verifier {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.colo");
+
+    private static final long SPAN_BYTES = 16 << 20;
+
+    /// The pause of a background pass after each [#SPAN_BYTES] of data.
+    private static final Duration SPAN_PAUSE = Duration.ofMillis(500);
+
+    private static final Duration RETRY_PAUSE = Duration.ofSeconds(10);
+
+    /// The longest wait for the first pass. The time of the last one is not stored, so a primary that never lasts a
+    /// whole interval would otherwise never verify.
+    private static final Duration FIRST_PAUSE = Duration.ofMinutes(10);
+
+    private final PairDevice pair;
+    private final String quorum;
+    private final Consumer<QuorumEvent> reports;
+    private final Function<AttachedPeer, Runnable> openScrub;
+
+    /// The edge of the repairs to the primary's disk, which must end before the node takes another role.
+    private final Gate repairs;
+
+    /// An edge like [#repairs] whose writes save before-images.
+    private final Gate journalledRepairs;
+
+    /// Admits one step at a time, because a peer has one connection for checksums.
+    private final Semaphore stepping = new Semaphore(1, true);
+
+    private final AtomicReference<Pass> requested = new AtomicReference<>(Pass.NEW);
+    private final @Nullable Periodic background;
+
+    /// Used only by the background thread.
+    private Pass scheduled = Pass.NEW;
+
+    private volatile Optional<Membership> membership = Optional.empty();
+    private volatile @Nullable VerifyResult last;
+    private volatile @Nullable JournalledVerification journalled;
+
+    /// A pass over the disk from its start up to an offset.
+    private record Pass(long endBytes, long differingBytes) {
+        static final Pass NEW = new Pass(0, 0);
+    }
+
+    /// @param quorum the name of the device's node
+    /// @param interval the pause between background passes; null for none
+    /// @param openScrub opens a peer's `ScrubDevice`, and returns the task that closes it
+    public Verifier(
+            PairDevice pair,
+            String quorum,
+            @Nullable Duration interval,
+            Function<AttachedPeer, Runnable> openScrub,
+            Consumer<QuorumEvent> reports) {
+        this.openScrub = openScrub;
+        this.repairs = new Gate(pair.localCopy.repairs);
+        this.journalledRepairs = new Gate(pair.localCopy.gate);
+        this.pair = pair;
+        this.quorum = quorum;
+        this.reports = reports;
+        background = interval == null
+                ? null
+                : new Periodic("colo-verify", shorter(interval, FIRST_PAUSE), () -> continuePass(interval));
+    }
+
+    private static Duration shorter(Duration one, Duration other) {
+        return Collections.min(List.of(one, other));
+    }
+
+    /// Includes the members' snapshots, if the volume has had any.
+    public void includeSnapshots(JournalledVerification verification) {
+        journalled = verification;
+    }
+
+    /// Sets the membership record; none for a pair.
+    public void setMembership(Optional<Membership> membership) {
+        this.membership = membership;
+    }
+
+    /// Returns the result of the last pass that covered the whole disk.
+    public Optional<VerifyResult> last() {
+        return Optional.ofNullable(last);
+    }
+
+    /// Runs one step. Consecutive steps from offset 0 make up a pass.
+    public VerifyStep verify(VerifyRequest request) throws BlockException {
+
+        VerifyStep step = compare(request);
+        Pass before = request.offset() == 0 ? Pass.NEW : requested.get();
+        if (before.endBytes == request.offset()) {
+            requested.set(extend(before, step));
+        }
+        return step;
+    }
+
+    private Duration continuePass(Duration interval) {
+        try {
+            VerifyStep step =
+                    compare(new VerifyRequest(scheduled.endBytes, false, Voters.ALL, Optional.empty(), SPAN_BYTES));
+            long differing = scheduled.differingBytes + step.differingBytes();
+            scheduled = extend(scheduled, step);
+            if (step.verified().endBytes() < step.verified().diskBytes()) {
+                return SPAN_PAUSE;
+            }
+            if (differing > 0) {
+                LOG.warn(
+                        "{}: the copies differ in {} bytes; run `lockstep colo verify` to list the ranges",
+                        quorum,
+                        differing);
+            }
+            return interval;
+        } catch (BlockException e) {
+            LOG.debug("the background verification is paused: {}", e.getMessage());
+            return shorter(interval, RETRY_PAUSE);
+        }
+    }
+
+    /// Adds a result to a pass. A complete pass is published, and a new one is returned.
+    private Pass extend(Pass pass, VerifyStep step) {
+        Side.Verified verified = step.verified();
+        long differing = pass.differingBytes + step.differingBytes();
+        if (verified.endBytes() < verified.diskBytes()) {
+            return new Pass(verified.endBytes(), differing);
+        }
+        last = new VerifyResult(Instant.now(), differing);
+        return Pass.NEW;
+    }
+
+    /// Whether the primary and some peers are more than half of the members. Only their agreement creates checksums,
+    /// because a checksum of damaged data would later overrule the absent copies.
+    boolean isMajority(List<AttachedPeer> peers) {
+        return 2 * (peers.size() + 1) > memberCount();
+    }
+
+    private int memberCount() {
+        return membership.map(it -> it.members().size()).orElse(2);
+    }
+
+    /// Returns the first offset from `offset` on at which a member in sync lacks a checksum; at least the disk's size
+    /// if there is none.
+    ///
+    /// @throws BlockException also while a member runs a release without checksums
+    long nextUnchecked(long offset) throws BlockException {
+        return withPeers(peers -> {
+            if (peers.stream().anyMatch(peer -> peer.scrub() == null)) {
+                throw new BlockException(BlockException.Kind.INVALID, "a member does not store checksums yet");
+            }
+            return MissingChecksums.query(pair, peers, offset, memberCount()).first();
+        });
+    }
+
+    /// Runs a step of the [ChecksumBackfill].
+    VerifyStep backfill(long offset, long dataBytesMax) throws BlockException {
+        return compare(new VerifyRequest(offset, true, Voters.UNCHECKED, Optional.empty(), dataBytesMax));
+    }
+
+    /// Publishes that a pass of the [ChecksumBackfill] has ended with ranges that it could not decide.
+    void reportDifference(long bytes) {
+        LOG.warn(
+                "{}: {} bytes get no checksums, because the copies differ there; verify the volume to list the ranges",
+                quorum,
+                bytes);
+        last = new VerifyResult(Instant.now(), bytes);
+    }
+
+    /// Work with the peers that are in sync, whose `ScrubDevice` is open.
+    private interface PeerWork<T> {
+        T run(List<AttachedPeer> peers) throws BlockException;
+    }
+
+    private <T> T withPeers(PeerWork<T> work) throws BlockException {
+        List<Runnable> closing = new ArrayList<>();
+        stepping.acquireUninterruptibly();
+        try {
+            List<AttachedPeer> peers = pair.peersInSync();
+            peers.forEach(peer -> closing.add(openScrub.apply(peer)));
+            return work.run(peers);
+        } finally {
+            closing.forEach(Runnable::run);
+            stepping.release();
+        }
+    }
+
+    private VerifyStep compare(VerifyRequest request) throws BlockException {
+        return withPeers(peers -> compare(request, peers));
+    }
+
+    private VerifyStep compare(VerifyRequest request, List<AttachedPeer> peers) throws BlockException {
+        Optional<Membership> members = membership;
+        Optional<String> self = members.map(Membership::primary);
+        boolean isMajority = isMajority(peers);
+        if ((peers.isEmpty() && !isMajority && request.voters() != Voters.NONE) || request.offset() < 0) {
+            throw new BlockException(
+                    BlockException.Kind.INVALID,
+                    "cannot compare the disks: this needs "
+                            + (self.isEmpty() ? "a running pair" : "another member that is in sync"));
+        }
+        MissingChecksums missing = isMajority
+                ? MissingChecksums.query(pair, peers, request.offset(), memberCount())
+                : new MissingChecksums();
+        Verification verification = new Verification(pair, repairs, peers, self, request, missing);
+        JournalledVerification extended = journalled;
+        VerifyStep step =
+                extended != null && members.flatMap(Membership::snapshots).isPresent()
+                        ? extended.run(verification, self.orElseThrow(), peers, request, journalledRepairs)
+                        : run(verification, peers);
+        if (step.repairedBytes() > 0) {
+            for (AttachedPeer peer : peers) {
+                pair.flushWith(peer);
+            }
+        }
+        report(step.verified().votes(), self);
+        return step;
+    }
+
+    /// Keeps the damage out of a pair's checkpoint, unless the peer's release has no export for that.
+    private VerifyStep run(Verification verification, List<AttachedPeer> peers) throws BlockException {
+        if (membership.isPresent() || peers.stream().anyMatch(peer -> peer.scrub() == null)) {
+            return verification.run();
+        }
+        try (PeerRepairs targets = new PeerRepairs(pair.localCopy)) {
+            return verification.run(Long.MAX_VALUE, targets);
+        }
+    }
+
+    private void report(List<Side.Vote> votes, Optional<String> self) {
+        for (Side.Vote vote : votes) {
+            if (!vote.majority()) {
+                reports.accept(new QuorumEvent.Failure(quorum, vote.offset(), vote.length()));
+            }
+            for (String member : vote.minority()) {
+                String node = member.equals(self.orElse(Verification.PRIMARY))
+                        ? PairNodes.LOCAL
+                        : PairNodes.remoteName(self.isEmpty() ? Member.PEER : member);
+                reports.accept(new QuorumEvent.ReportBad(
+                        QuorumEvent.Operation.READ, null, node, vote.offset(), vote.length()));
+            }
+        }
+    }
+
+    /// Ends the background passes, and waits for a repair that is being written to the primary's disk.
+    public void stop() {
+        for (Gate edge : List.of(repairs, journalledRepairs)) {
+            edge.fail(new BlockException(BlockException.Kind.GONE, "this node is no longer the primary"));
+            edge.drain();
+        }
+        if (background != null) {
+            background.stop();
+        }
+    }
+}

@@ -1,0 +1,9 @@
+package dev.lockstep.colo.verify;
+
+import java.time.Instant;
+
+/// The result of a verification that has covered the whole disk.
+///
+/// @param differingBytes the size of the ranges that differed and were not repaired
+/// @hidden
+public record VerifyResult(Instant completed, long differingBytes) {}

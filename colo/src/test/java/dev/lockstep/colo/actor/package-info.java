@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.actor;
+
+import org.jspecify.annotations.NullMarked;

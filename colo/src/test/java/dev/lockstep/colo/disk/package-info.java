@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.disk;
+
+import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.integrity;
+
+import org.jspecify.annotations.NullMarked;

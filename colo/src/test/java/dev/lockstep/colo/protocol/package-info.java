@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.protocol;
+
+import org.jspecify.annotations.NullMarked;

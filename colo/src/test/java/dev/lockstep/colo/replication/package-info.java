@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.replication;
+
+import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.resync;
+
+import org.jspecify.annotations.NullMarked;

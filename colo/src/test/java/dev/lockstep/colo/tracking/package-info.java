@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.tracking;
+
+import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.colo.verify;
+
+import org.jspecify.annotations.NullMarked;
