@@ -46,7 +46,7 @@ import picocli.CommandLine.Parameters;
             ClusterCommand.Remove.class,
             ShutdownCommand.class,
             SetAddressCommand.class,
-AddEtcdCommand.class,
+            AddEtcdCommand.class,
             RotateKeyCommand.class,
             KeyHelperCommand.class,
             MountCommands.Serve.class,

@@ -2,14 +2,18 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.setup.HostSetup;
 import dev.lockstep.cluster.setup.Inviter;
+import dev.lockstep.cluster.setup.ManagedEtcd;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;

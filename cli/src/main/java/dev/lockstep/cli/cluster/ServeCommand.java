@@ -1,6 +1,7 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.MetricsOption;
 import dev.lockstep.cli.server.ServerProcess;
@@ -18,6 +19,7 @@ import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
@@ -92,7 +94,11 @@ final class ServeCommand implements Callable<Integer> {
     @SuppressWarnings("NullAway.Init")
     private Address monitor;
 
-    @Option(names = "--former-address", paramLabel = "IP:PORT", description = "An earlier value of --listen, which the service replaces in the cluster's records. `cluster set-address` adds and removes it.")
+    @Option(
+            names = "--former-address",
+            paramLabel = "IP:PORT",
+            description =
+                    "An earlier value of --listen, which the service replaces in the cluster's records. `cluster set-address` adds and removes it.")
     private List<Address> formerAddresses = new ArrayList<>();
 
     @Option(
@@ -152,7 +158,10 @@ final class ServeCommand implements Callable<Integer> {
             return ClusterService.start(config);
         } catch (IOException e) {
             if (config.listen() instanceof Address.Tcp(String ip, int _) && HostAddress.isMissing(ip)) {
-                throw new IOException("cannot start the service: this host does not have the address %s. Restore it, or run `lockstep cluster set-address NEW_IP`".formatted(ip), e);
+                throw new IOException(
+                        "cannot start the service: this host does not have the address %s. Restore it, or run `lockstep cluster set-address NEW_IP`"
+                                .formatted(ip),
+                        e);
             }
             throw e;
         }
@@ -185,7 +194,7 @@ final class ServeCommand implements Callable<Integer> {
         CommandLine parser = new CommandLine(command).setExpandAtFiles(false);
         Converters.register(parser);
         OptionFile.addTo(parser.getCommandSpec());
-var _ = parser.parseArgs(OptionFile.insert(parser, options.toArray(String[]::new)));
+        var _ = parser.parseArgs(OptionFile.insert(parser, options.toArray(String[]::new)));
         return command.config();
     }
 
@@ -221,7 +230,8 @@ var _ = parser.parseArgs(OptionFile.insert(parser, options.toArray(String[]::new
                     placement.capacityBytes(),
                     export.absolute(),
                     listen,
-                    monitor, List.copyOf(formerAddresses),
+                    monitor,
+                    List.copyOf(formerAddresses),
                     control,
                     arbiter,
                     keys.tls(),

@@ -1,10 +1,36 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.OptionFile;
+import dev.lockstep.cli.common.ServerConfig;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.KeyFiles;
+import dev.lockstep.cluster.access.SetupFiles;
 import dev.lockstep.cluster.call.Network;
-import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.etcd.EtcdMembers;
+import dev.lockstep.cluster.host.ClusterSetup;
+import dev.lockstep.cluster.procedure.Waiting;
+import dev.lockstep.cluster.setup.AddressChange;
 import dev.lockstep.cluster.setup.AddressChange.Settings;
+import dev.lockstep.cluster.setup.HostSetup;
+import dev.lockstep.cluster.setup.ManagedEtcd;
+import dev.lockstep.cluster.setup.SystemServices;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.BuildVersion;
+import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import java.io.IOException;
+import java.nio.file.Path;
+import java.time.InstantSource;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.Callable;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
 import picocli.CommandLine.Parameters;
@@ -26,7 +52,10 @@ final class SetAddressCommand implements Callable<Integer> {
     @Parameters(paramLabel = "IP[:PORT]", description = "An address of this host. Default port: the present one.")
     private String address = "";
 
-    @Option(names = "--force", description = "Proceed even if another host is offline, or if guests, mounts, volumes or etcd have to wait for the restart.")
+    @Option(
+            names = "--force",
+            description =
+                    "Proceed even if another host is offline, or if guests, mounts, volumes or etcd have to wait for the restart.")
     private boolean force;
 
     @Override
@@ -41,9 +70,14 @@ final class SetAddressCommand implements Callable<Integer> {
     }
 
     private void run(Path directory) throws IOException, InterruptedException {
-        HostConfig config = ServeCommand.parse(List.of(OptionFile.OPTION, ClusterOption.defaultFile().toString()));
-        Address.Tcp target = HostAddress.parse("the address", address, config.listen() instanceof Address.Tcp tcp ? tcp.port() : SetupOptions.PORT_DEFAULT);
-        AddressChange change = new AddressChange(config, new LocalMachine(directory, config), Network.of(config.tls()), target);
+        HostConfig config = ServeCommand.parse(
+                List.of(OptionFile.OPTION, ClusterOption.defaultFile().toString()));
+        Address.Tcp target = HostAddress.parse(
+                "the address",
+                address,
+                config.listen() instanceof Address.Tcp tcp ? tcp.port() : SetupOptions.PORT_DEFAULT);
+        AddressChange change =
+                new AddressChange(config, new LocalMachine(directory, config), Network.of(config.tls()), target);
         if (change.begin(ClusterSetup.savedCatalog(config), force)) {
             Set<String> printed = new HashSet<>();
             Waiting.until(change::complete, line -> {
@@ -83,7 +117,13 @@ final class SetAddressCommand implements Callable<Integer> {
         /// The configuration comes last, so that the service announces no address for which etcd is not prepared.
         @Override
         public void write(Settings next) throws IOException {
-            Map<String, List<?>> options = new HashMap<>(Map.of("--listen", List.of(next.listen()), "--monitor", List.of(next.monitor()), "--former-address", next.former()));
+            Map<String, List<?>> options = new HashMap<>(Map.of(
+                    "--listen",
+                    List.of(next.listen()),
+                    "--monitor",
+                    List.of(next.monitor()),
+                    "--former-address",
+                    next.former()));
             ManagedEtcd etcd = next.etcd();
             if (etcd != null) {
                 SetupFiles files = new SetupFiles();
@@ -92,15 +132,21 @@ final class SetAddressCommand implements Callable<Integer> {
                     files.write(ManagedEtcd.settingsFile(directory).resolveSibling(KeyFiles.SOURCES), sources(etcd));
                 }
                 HostKeys keys = Objects.requireNonNull(config.keys());
-                SystemServices.keyFiles(keys.files().keyFile(), keys.files().certificates(), next.listen().host()).write(files, keys.ring());
+                SystemServices.keyFiles(
+                                keys.files().keyFile(),
+                                keys.files().certificates(),
+                                next.listen().host())
+                        .write(files, keys.ring());
                 options.put(EtcdOptions.URL, List.of(etcd.url()));
             }
             OptionFile.replace(ClusterOption.defaultFile(), options);
         }
 
-        /// Returns the addresses from which this host reaches the members, and the one that its member has until a restart.
+        /// Returns the addresses from which this host reaches the members, and the one that its member has until a
+        /// restart.
         private String sources(ManagedEtcd etcd) {
-            Set<String> sources = new TreeSet<>(Set.of(EtcdMembers.ip(config.listen().toString())));
+            Set<String> sources =
+                    new TreeSet<>(Set.of(EtcdMembers.ip(config.listen().toString())));
             for (Address.Tcp member : etcd.members()) {
                 try {
                     sources.add(HostAddress.facing(member));
@@ -117,7 +163,9 @@ final class SetAddressCommand implements Callable<Integer> {
                 SystemServices.resume(next.member() != null);
                 return true;
             }
-            System.out.printf("Wrote the new address of %s. Stop these programs, start them again, and then repeat this command:%n", config.name());
+            System.out.printf(
+                    "Wrote the new address of %s. Stop these programs, start them again, and then repeat this command:%n",
+                    config.name());
             if (next.member() != null) {
                 System.out.println("  " + EtcdOptions.startCommand(directory));
             }

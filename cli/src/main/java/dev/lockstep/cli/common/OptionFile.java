@@ -1,18 +1,23 @@
 package dev.lockstep.cli.common;
 
+import dev.lockstep.block.AtomicFile;
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.block.text.TextFile.Line;
 import java.io.IOException;
 import java.lang.reflect.Method;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine;
 import picocli.CommandLine.Model.CommandSpec;
@@ -171,7 +176,11 @@ public final class OptionFile {
     /// @hidden
     public static void replace(Path file, Map<String, List<?>> values) throws IOException {
         Map<String, String> pending = new TreeMap<>();
-        values.forEach((name, all) -> pending.put(name, all.stream().map(it -> name.substring(2) + " = " + quote(it) + "\n").collect(Collectors.joining())));
+        values.forEach((name, all) -> pending.put(
+                name,
+                all.stream()
+                        .map(it -> name.substring(2) + " = " + quote(it) + "\n")
+                        .collect(Collectors.joining())));
         Set<Line> statements = Set.copyOf(statements(file));
         StringBuilder text = new StringBuilder();
         for (Line line : TextFile.read(file).lines()) {
@@ -179,7 +188,11 @@ public final class OptionFile {
             text.append(values.containsKey(name) ? pending.put(name, "") : line.text() + "\n");
         }
         pending.values().forEach(text::append);
-        AtomicFile.replace(file.toRealPath(), next -> Files.writeString(Files.copy(file, next, StandardCopyOption.COPY_ATTRIBUTES, StandardCopyOption.REPLACE_EXISTING), text));
+        AtomicFile.replace(
+                file.toRealPath(),
+                next -> Files.writeString(
+                        Files.copy(file, next, StandardCopyOption.COPY_ATTRIBUTES, StandardCopyOption.REPLACE_EXISTING),
+                        text));
     }
 
     private static List<Line> statements(Path file) throws IOException {

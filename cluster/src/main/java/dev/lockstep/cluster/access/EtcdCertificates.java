@@ -65,8 +65,8 @@ final class EtcdCertificates {
     /// Returns the host's certificate as a server and as a client, in PEM format. It has no common name, which
     /// etcd's HTTP gateway would reject once authentication is enabled.
     ///
-/// @param sources the other IP addresses from which a member connects to its peers
-String hostCertificate(List<String> sources) throws IOException {
+    /// @param sources the other IP addresses from which a member connects to its peers
+    String hostCertificate(List<String> sources) throws IOException {
         KeyPurposeId[] purposes = {KeyPurposeId.id_kp_serverAuth, KeyPurposeId.id_kp_clientAuth};
         // etcd compares a peer's source address with its certificate. All of 127.0.0.0/8 connects from 127.0.0.1.
         GeneralName[] names = Stream.concat(Stream.of(address, "127.0.0.1"), sources.stream())

@@ -60,7 +60,9 @@ public record KeyFiles(
         }
         EtcdCertificates issuer = new EtcdCertificates(key, address);
         Path sources = certificates.resolve(SOURCES);
-files.write(certificates.resolve("server-cert.pem"), issuer.hostCertificate(Files.exists(sources) ? Files.readAllLines(sources) : List.of()));
+        files.write(
+                certificates.resolve("server-cert.pem"),
+                issuer.hostCertificate(Files.exists(sources) ? Files.readAllLines(sources) : List.of()));
         files.writeSecret(certificates.resolve(MEMBER_KEY), issuer.hostKey(), etcdGroup);
     }
 

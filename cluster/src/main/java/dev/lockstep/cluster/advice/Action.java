@@ -65,8 +65,8 @@ public enum Action {
     /// On another host; then run the command that it prints on the `host`, or on the host that reports.
     REJOIN_HOST("cluster invite"),
     /// On the `host`, with the address `item`.
- SET_ADDRESS("cluster set-address {item}"),
-ROTATE_KEY("cluster rotate-key"),
+    SET_ADDRESS("cluster set-address {item}"),
+    ROTATE_KEY("cluster rotate-key"),
     COMPLETE_SHUTDOWN("cluster shutdown"),
     CANCEL_SHUTDOWN("cluster shutdown --cancel"),
     ENABLE_REBALANCING("cluster set --rebalance on"),

@@ -43,7 +43,7 @@ public enum Feature {
     BACKUP_CHECKS("verifying, forcing or taking over backups", 3),
     REMOVED_SCHEDULES("keeping the schedule for all from pruning what it has left", 4),
     ADDRESS_CHANGE("changing an address", 4),
-SCHEDULE_TIMING("--at or --rate", 4),
+    SCHEDULE_TIMING("--at or --rate", 4),
     /// Earlier releases would neither label such a backup nor warn of it.
     UNFROZEN_RUNS("continuing without a freeze", 4),
     /// Earlier releases would ignore the log after a crash, so it is used only when the catalog's format excludes them.

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.etcd;
 
-import dev.lockstep.control.command.Command.Nothing;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.EtcdMember;
@@ -19,6 +18,7 @@ import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
+import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.Json;
 import java.io.IOException;
@@ -50,9 +50,11 @@ public final class EtcdMembers {
 
     private static final Duration ANNOUNCEMENT_INTERVAL = Duration.ofSeconds(2);
 
-    private record Endpoint(@Argument("The member's address for clients.") String address) {}
+    private record Endpoint(
+            @Argument("The member's address for clients.") String address) {}
 
-    private static final Call<Endpoint, Nothing> ANNOUNCE = Call.internal("x-etcd-address", "Announces the new address of etcd's only member.", Endpoint.class, Nothing.class);
+    private static final Call<Endpoint, Nothing> ANNOUNCE = Call.internal(
+            "x-etcd-address", "Announces the new address of etcd's only member.", Endpoint.class, Nothing.class);
 
     private record Request(String method, ObjectNode arguments) {
         static Request removal(EtcdMember member) {
@@ -66,7 +68,9 @@ public final class EtcdMembers {
         }
 
         static Request update(EtcdMember member, String host) {
-            return new Request("cluster/member/update", addition(host, member.port()).arguments().put("ID", member.id()));
+            return new Request(
+                    "cluster/member/update",
+                    addition(host, member.port()).arguments().put("ID", member.id()));
         }
     }
 
@@ -85,7 +89,7 @@ public final class EtcdMembers {
 
     private volatile boolean isRenumbering;
 
-/// Makes this process use the members that the catalog lists, from now on.
+    /// Makes this process use the members that the catalog lists, from now on.
     public EtcdMembers(LocalHost host) {
         this.host = host;
         etcd = host.store().etcd();
@@ -93,8 +97,11 @@ public final class EtcdMembers {
         Path certificates = host.config().etcd().certificates();
         isManaged = certificates != null && certificates.endsWith(EtcdMember.DIRECTORY);
         HostKeys keys = host.config().keys();
-isRenumbering = isManaged && !host.config().formerAddresses().isEmpty() && keys != null && keys.files().hasMember();
-if (isManaged) {
+        isRenumbering = isManaged
+                && !host.config().formerAddresses().isEmpty()
+                && keys != null
+                && keys.files().hasMember();
+        if (isManaged) {
             follow();
             host.store().onEachChange(this::follow);
         }
@@ -123,18 +130,23 @@ if (isManaged) {
 
     /// Runs one step of the loop that gives this host's member the address from `cluster set-address`.
     public Duration renumber() throws IOException, InterruptedException {
-        
-        List<String> former = host.config().formerAddresses().stream().map(it -> ip(it.toString())).toList();
-        if (!isManaged  || !host.isMember(host.view())) {
+
+        List<String> former = host.config().formerAddresses().stream()
+                .map(it -> ip(it.toString()))
+                .toList();
+        if (!isManaged || !host.isMember(host.view())) {
             return Loop.UNTIL_WOKEN;
         }
         String ip = ip(host.config().listen().toString());
         if (isRenumbering) {
-            change(_ -> false, (view, members) -> members.stream()
-                    .filter(it -> former.contains(it.host()) && hostsAt(view, it.host()).isEmpty())
-                    .filter(_ -> memberAt(members, ip).isEmpty())
-                    .findFirst()
-                    .map(it -> Request.update(it, ip)));
+            change(
+                    _ -> false,
+                    (view, members) -> members.stream()
+                            .filter(it -> former.contains(it.host())
+                                    && hostsAt(view, it.host()).isEmpty())
+                            .filter(_ -> memberAt(members, ip).isEmpty())
+                            .findFirst()
+                            .map(it -> Request.update(it, ip)));
             // A catalog that still has a former address keeps the member there.
             isRenumbering = !host.isMember(host.view());
         }
@@ -144,13 +156,15 @@ if (isManaged) {
         if (members.size() != 1 || !ip(members.getFirst().toString()).equals(ip) || offline.isEmpty()) {
             return Loop.UNTIL_WOKEN;
         }
-        var _ = host.peers().gather(offline, ANNOUNCE, new Endpoint(members.getFirst().toString()));
+        var _ = host.peers()
+                .gather(offline, ANNOUNCE, new Endpoint(members.getFirst().toString()));
         return ANNOUNCEMENT_INTERVAL;
     }
 
     /// Returns the addresses in the catalog; empty if it has no valid ones.
-    public static Optional<List<Address>> published(Catalog catalog) { try { return catalog
-                    .get(KEY)
+    public static Optional<List<Address>> published(Catalog catalog) {
+        try {
+            return catalog.get(KEY)
                     .map(url -> ArbiterOptions.parse(url, null, null, null).members());
         } catch (IllegalArgumentException _) {
             return Optional.empty();
@@ -295,7 +309,7 @@ if (isManaged) {
         return members.stream().filter(member -> member.host().equals(ip)).findFirst();
     }
 
-     static List<String> hostsAt(ClusterView view, String ip) {
+    static List<String> hostsAt(ClusterView view, String ip) {
         return view.catalog().presentHosts().stream()
                 .filter(each -> ip(each.listen()).equals(ip))
                 .map(HostRecord::name)
@@ -303,7 +317,7 @@ if (isManaged) {
     }
 
     /// Returns the IP address in `IP:PORT`.
- public static String ip(String listen) {
+    public static String ip(String listen) {
         return Address.parse(listen) instanceof Address.Tcp tcp ? tcp.host() : listen;
     }
 }

@@ -59,7 +59,8 @@ public final class ClusterSetup {
     /// @param joining whether the host has yet to join with its present pool
     /// @param mayRenumber whether a record with a former address of the host may be replaced
     /// @throws IOException if it may not take part
-    static HostRecord admit(Catalog catalog, HostConfig config, boolean joining, boolean hasReplicas, boolean mayRenumber)
+    static HostRecord admit(
+            Catalog catalog, HostConfig config, boolean joining, boolean hasReplicas, boolean mayRenumber)
             throws IOException {
         HostRecord wanted = config.toRecord();
         HostRecord known = catalog.hosts().get(wanted.name());
@@ -96,14 +97,20 @@ public final class ClusterSetup {
             }
             return wanted;
         }
-        if (config.formerAddresses().contains(Address.parse(known.listen())) && !known.toMember().equals(wanted.toMember())) {
+        if (config.formerAddresses().contains(Address.parse(known.listen()))
+                && !known.toMember().equals(wanted.toMember())) {
             if (!mayRenumber) {
-                throw new CatalogFault(Advice.WAIT.note("this host takes its new address when the lease of the service at %s has ended".formatted(known.listen())));
+                throw new CatalogFault(
+                        Advice.WAIT.note("this host takes its new address when the lease of the service at %s has ended"
+                                .formatted(known.listen())));
             }
         } else if (!known.toMember().equals(wanted.toMember())) {
             if (!joining) {
-                Advice change = Advice.to(Action.SET_ADDRESS).onHost(wanted.name()).onItem(wanted.listen());
-                throw new CatalogFault(change.note("the cluster has the host %s at %s; if its address has changed, run %s on it".formatted(wanted.name(), known.listen(), change.command())));
+                Advice change =
+                        Advice.to(Action.SET_ADDRESS).onHost(wanted.name()).onItem(wanted.listen());
+                throw new CatalogFault(
+                        change.note("the cluster has the host %s at %s; if its address has changed, run %s on it"
+                                .formatted(wanted.name(), known.listen(), change.command())));
             }
             throw refusal(
                     wanted,

@@ -124,10 +124,11 @@ public final class LocalHost implements AutoCloseable {
             return INTERVAL;
         }
         wasRemoved |= view.isCurrent() && view.isRemoved(name());
-boolean hasReplicas = joining && hasPool && poolHasReplicas();
+        boolean hasReplicas = joining && hasPool && poolHasReplicas();
         boolean isNew = joining && (hasPool || !view.isRemoved(name()));
         CatalogStore.Change registration = latest -> {
-            HostRecord wanted = ClusterSetup.admit(latest.catalog(), config, isNew, hasReplicas, !wasRemoved && !latest.isOnline(name()));
+            HostRecord wanted = ClusterSetup.admit(
+                    latest.catalog(), config, isNew, hasReplicas, !wasRemoved && !latest.isOnline(name()));
             CatalogEdit edit = latest.isCurrent() ? HostVersion.register(latest, name()) : new CatalogEdit();
             return wanted.equals(latest.catalog().hosts().get(name())) ? edit : edit.put(wanted);
         };

@@ -101,7 +101,8 @@ public final class ReplicaRules {
         return membership.members().stream()
                 .flatMap(it -> Stream.ofNullable(view.catalog().hosts().get(it.name())))
                 .map(HostRecord::toMember)
-                .filter(it -> !view.isRemoved(it.name()) && !membership.members().contains(it))
+                .filter(it ->
+                        !view.isRemoved(it.name()) && !membership.members().contains(it))
                 .toList();
     }
 

@@ -16,9 +16,9 @@ public sealed interface Step {
     record SetMinimum(int count) implements Step {}
 
     /// Stores the addresses that the members' hosts have in the catalog.
- record SetAddresses(List<Member> members) implements Step {}
+    record SetAddresses(List<Member> members) implements Step {}
 
-record AddMember(String host) implements Step {}
+    record AddMember(String host) implements Step {}
 
     record RemoveMember(String host) implements Step {}
 

@@ -143,7 +143,7 @@ public final class ClusterService implements AutoCloseable {
         register(new StatusCommands(host, etcd, planning, workers, guests, snapshots, scheduler, keys).commands());
         register(new HostCommands(host, etcd, guests.evacuation()).commands());
         register(new AddressCommands(host, etcd, guests).commands());
-register(new CatalogCommands(host).commands());
+        register(new CatalogCommands(host).commands());
         register(workers.commands());
         register(keys.commands());
         register(new KeyRotation(host, keys).commands());
@@ -177,7 +177,7 @@ register(new CatalogCommands(host).commands());
         sampler.start();
         keys.start();
         follow("etcd address", etcd::renumber);
-follow("planner", planning);
+        follow("planner", planning);
         follow("rebalancing", rebalancer);
         creation.start();
         follow("scrub", scrubber);

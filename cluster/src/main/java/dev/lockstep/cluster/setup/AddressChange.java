@@ -1,12 +1,10 @@
 package dev.lockstep.cluster.setup;
 
-import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.block.Closer;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.call.Call;
-import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.Feature;
@@ -14,6 +12,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.control.command.Argument;
+import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;
 import java.io.Closeable;
 import java.io.IOException;
@@ -37,19 +36,34 @@ public final class AddressChange {
     public record Check(
             @Argument("The host's name.") String name,
             @Argument("Its new address, as IP:PORT.") String listen,
-            @Argument("The new addresses at which it has a monitor for this check.") List<String> probed,
-            @Argument("Proceed even if clients have to wait, or a host is offline.") boolean force) {}
 
-    public static final Call<Check, Nothing> CHECK = Call.command("x-address-check", "Checks that a host may change its address now.", Check.class, Nothing.class).needs(Feature.ADDRESS_CHANGE);
+            @Argument("The new addresses at which it has a monitor for this check.")
+            List<String> probed,
 
-    public static final Call<Nothing, String[]> REMAINING = Call.command("x-address-remaining", "Returns what has yet to follow this host to its address.", Nothing.class, String[].class).needs(Feature.ADDRESS_CHANGE);
+            @Argument("Proceed even if clients have to wait, or a host is offline.")
+            boolean force) {}
+
+    public static final Call<Check, Nothing> CHECK = Call.command(
+                    "x-address-check", "Checks that a host may change its address now.", Check.class, Nothing.class)
+            .needs(Feature.ADDRESS_CHANGE);
+
+    public static final Call<Nothing, String[]> REMAINING = Call.command(
+                    "x-address-remaining",
+                    "Returns what has yet to follow this host to its address.",
+                    Nothing.class,
+                    String[].class)
+            .needs(Feature.ADDRESS_CHANGE);
 
     /// The addresses in a host's files.
     ///
     /// @param former the values of `listen` that the cluster may still have
     /// @param etcd null if the cluster uses an existing etcd
     /// @param member the host's member of that etcd; null if it has none
-    public record Settings(Address.Tcp listen, List<Address> former, @Nullable ManagedEtcd etcd, Address.@Nullable Tcp member) {
+    public record Settings(
+            Address.Tcp listen,
+            List<Address> former,
+            @Nullable ManagedEtcd etcd,
+            Address.@Nullable Tcp member) {
         public Address.Tcp monitor() {
             return nextPort(listen);
         }
@@ -99,9 +113,13 @@ public final class AddressChange {
                 throw new IOException("this host does not have that address; add it to an interface first");
             }
             Catalog catalog = cluster == null ? saved : catalogOf(cluster, saved);
-            HostRecord known = catalog.presentHosts(config.name()::equals).stream().findFirst().orElseThrow(() -> new IOException("no catalog that lists this host can be read; mount its pool, or let it join the cluster"));
+            HostRecord known = catalog.presentHosts(config.name()::equals).stream()
+                    .findFirst()
+                    .orElseThrow(() -> new IOException(
+                            "no catalog that lists this host can be read; mount its pool, or let it join the cluster"));
             if (!machine.hasAddress(EtcdMembers.ip(known.monitor())) && responds(Address.parse(known.monitor()))) {
-                throw new IOException("another machine runs that host at %s; run the command there".formatted(known.listen()));
+                throw new IOException(
+                        "another machine runs that host at %s; run the command there".formatted(known.listen()));
             }
             next = settings(catalog, formerAddresses(catalog, known));
             boolean isRunning = responds(next.monitor());
@@ -111,10 +129,12 @@ public final class AddressChange {
             if (cluster != null) {
                 check(cluster, next, isRunning, force);
             } else if (catalog.presentHosts().size() > 1 && !force) {
-                throw new IOException("no host of the cluster responds. If all have lost their addresses, add the old ones again until each is renumbered; or pass --force");
+                throw new IOException(
+                        "no host of the cluster responds. If all have lost their addresses, add the old ones again until each is renumbered; or pass --force");
             }
         } catch (IOException e) {
-            throw new IOException("cannot change the address of %s to %s: %s".formatted(config.name(), target, e.getMessage()), e);
+            throw new IOException(
+                    "cannot change the address of %s to %s: %s".formatted(config.name(), target, e.getMessage()), e);
         }
         machine.stop();
         machine.write(next);
@@ -135,8 +155,10 @@ public final class AddressChange {
 
     /// This host comes last, because it may have lost its network. Returns null if none responds.
     private @Nullable ClusterClient connectToAnyHost(Catalog saved) throws InterruptedException {
-        Stream<Address> others = saved.presentHosts(it -> !it.equals(config.name())).stream().map(it -> Address.parse(it.monitor()));
-        for (Address monitor : Stream.concat(others, Stream.of(config.monitor())).toList()) {
+        Stream<Address> others =
+                saved.presentHosts(it -> !it.equals(config.name())).stream().map(it -> Address.parse(it.monitor()));
+        for (Address monitor :
+                Stream.concat(others, Stream.of(config.monitor())).toList()) {
             ClusterClient client = connect(monitor);
             if (client != null) {
                 return client;
@@ -166,9 +188,15 @@ public final class AddressChange {
 
     /// An address that another host has taken since is left out.
     private List<Address> formerAddresses(Catalog catalog, HostRecord known) {
-        List<String> taken = catalog.presentHosts(it -> !it.equals(config.name())).stream().map(it -> EtcdMembers.ip(it.listen())).toList();
-        Stream<Address> configured = Stream.concat(config.formerAddresses().stream(), Stream.of(config.listen())).filter(it -> !taken.contains(ip(it)));
-        return Stream.concat(configured, Stream.of(Address.parse(known.listen()))).filter(it -> !it.equals(target)).distinct().toList();
+        List<String> taken = catalog.presentHosts(it -> !it.equals(config.name())).stream()
+                .map(it -> EtcdMembers.ip(it.listen()))
+                .toList();
+        Stream<Address> configured = Stream.concat(config.formerAddresses().stream(), Stream.of(config.listen()))
+                .filter(it -> !taken.contains(ip(it)));
+        return Stream.concat(configured, Stream.of(Address.parse(known.listen())))
+                .filter(it -> !it.equals(target))
+                .distinct()
+                .toList();
     }
 
     private Settings settings(Catalog catalog, List<Address> former) {
@@ -176,27 +204,37 @@ public final class AddressChange {
         if (keys.certificates() == null) {
             return new Settings(target, former, null, null);
         }
-        List<String> own = keys.hasMember() ? former.stream().map(AddressChange::ip).toList() : List.of();
-        ManagedEtcd etcd = new ManagedEtcd(EtcdMembers.published(catalog).orElse(config.etcd().members()).stream()
-                .map(Address.Tcp.class::cast)
-                .map(it -> own.contains(it.host()) ? new Address.Tcp(target.host(), it.port()) : it)
-                .toList());
-        return new Settings(target, former, etcd, etcd.memberAt(target.host()).filter(_ -> keys.hasMember()).orElse(null));
+        List<String> own =
+                keys.hasMember() ? former.stream().map(AddressChange::ip).toList() : List.of();
+        ManagedEtcd etcd = new ManagedEtcd(
+                EtcdMembers.published(catalog).orElse(config.etcd().members()).stream()
+                        .map(Address.Tcp.class::cast)
+                        .map(it -> own.contains(it.host()) ? new Address.Tcp(target.host(), it.port()) : it)
+                        .toList());
+        return new Settings(
+                target,
+                former,
+                etcd,
+                etcd.memberAt(target.host()).filter(_ -> keys.hasMember()).orElse(null));
     }
 
     private boolean isWritten(Settings next) throws IOException {
-        return config.listen().equals(target) && config.formerAddresses().containsAll(next.former()) && (next.member() == null || machine.hasMemberAt(next.member()));
+        return config.listen().equals(target)
+                && config.formerAddresses().containsAll(next.former())
+                && (next.member() == null || machine.hasMemberAt(next.member()));
     }
 
     /// Opens the new ports, so that the other hosts can test their routes and the firewalls.
-    private void check(ClusterClient cluster, Settings next, boolean isRunning, boolean force) throws IOException, InterruptedException {
+    private void check(ClusterClient cluster, Settings next, boolean isRunning, boolean force)
+            throws IOException, InterruptedException {
         Set<String> probed = new TreeSet<>(Set.of(next.monitor().toString()));
         try (Closer listeners = new Closer()) {
             for (Address.Tcp port : isRunning ? List.<Address.Tcp>of() : List.of(target, next.monitor())) {
                 var _ = listeners.add(machine.listen(port));
                 probed.add(port.toString());
             }
-            for (Address.Tcp port : next.member() == null ? List.<Address.Tcp>of() : List.of(next.member(), nextPort(next.member()))) {
+            for (Address.Tcp port :
+                    next.member() == null ? List.<Address.Tcp>of() : List.of(next.member(), nextPort(next.member()))) {
                 try {
                     var _ = listeners.add(machine.listen(port));
                     probed.add(port.toString());

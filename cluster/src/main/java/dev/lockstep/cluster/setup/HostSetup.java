@@ -79,7 +79,8 @@ public final class HostSetup {
                 throw new IOException(
                         "another `cluster init` or `cluster join` is running on this host, or `cluster set-address`; wait until it ends");
             }
-            try { command.run();
+            try {
+                command.run();
             } finally {
                 Files.deleteIfExists(lockFile);
             }

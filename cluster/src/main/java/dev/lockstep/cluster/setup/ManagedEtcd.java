@@ -70,9 +70,9 @@ public record ManagedEtcd(List<Address.Tcp> members) {
         // A new cluster or a new member must not open the data of an earlier one on the same host.
         String cluster = "lockstep-" + key.fingerprint();
         Map<String, Object> values = addressSettings(self);
-        
+
         values.put("DATA_DIR", data.resolve(id == null ? cluster : cluster + "-" + id));
-        
+
         values.put("INITIAL_CLUSTER_STATE", id == null ? "new" : "existing");
         values.put("INITIAL_CLUSTER_TOKEN", cluster);
         values.put("AUTO_COMPACTION_RETENTION", "24h");
@@ -92,7 +92,11 @@ public record ManagedEtcd(List<Address.Tcp> members) {
         values.put("ADVERTISE_CLIENT_URLS", "https://" + self);
         values.put("LISTEN_PEER_URLS", peerUrl(self));
         values.put("INITIAL_ADVERTISE_PEER_URLS", peerUrl(self));
-        values.put("INITIAL_CLUSTER", members.stream().map(member -> name(member) + "=" + peerUrl(member)).collect(Collectors.joining(",")));
+        values.put(
+                "INITIAL_CLUSTER",
+                members.stream()
+                        .map(member -> name(member) + "=" + peerUrl(member))
+                        .collect(Collectors.joining(",")));
         return values;
     }
 
@@ -110,7 +114,9 @@ public record ManagedEtcd(List<Address.Tcp> members) {
 
     /// Returns whether the settings of this host's member have an address.
     public static boolean isConfiguredAt(Path directory, Address.Tcp self) throws IOException {
-        return TextFile.read(settingsFile(directory)).lenientText().contains(format(Map.of("LISTEN_PEER_URLS", peerUrl(self))));
+        return TextFile.read(settingsFile(directory))
+                .lenientText()
+                .contains(format(Map.of("LISTEN_PEER_URLS", peerUrl(self))));
     }
 
     private static String format(Map<String, Object> values) {

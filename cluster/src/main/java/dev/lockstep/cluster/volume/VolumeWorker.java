@@ -342,7 +342,7 @@ public final class VolumeWorker {
                 }
             }
             case Step.SetAddresses(List<Member> members) -> node.setAddresses(members);
-case Step.SetMinimum(int count) -> node.setMinReplicas(count);
+            case Step.SetMinimum(int count) -> node.setMinReplicas(count);
             case Step.AddMember(String other) -> {
                 node.addMember(Objects.requireNonNull(view.catalog().hosts().get(other))
                         .toMember());

@@ -1,9 +1,23 @@
 package dev.lockstep.cluster.simulation;
 
+import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.host.ClusterSetup;
+import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.setup.AddressChange;
 import dev.lockstep.cluster.setup.AddressChange.Settings;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.qmp.BuildVersion;
+import dev.lockstep.qmp.QmpServer;
 import java.io.Closeable;
+import java.io.IOException;
 import java.net.ConnectException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.Set;
 
 /// Runs `cluster set-address` on a simulated machine with systemd.
 public final class SimulatedAddresses implements AddressChange.Machine {
@@ -25,7 +39,8 @@ public final class SimulatedAddresses implements AddressChange.Machine {
     }
 
     /// Runs the command, and an action between its steps, which may fail to interrupt it.
-    public void change(String listen, boolean force, Task.Action betweenSteps) throws IOException, InterruptedException {
+    public void change(String listen, boolean force, Task.Action betweenSteps)
+            throws IOException, InterruptedException {
         beforeStep = betweenSteps;
         HostConfig config = site.configure(host.name(), pool);
         AddressChange change = new AddressChange(config, this, host.network(), (Address.Tcp) Address.parse(listen));

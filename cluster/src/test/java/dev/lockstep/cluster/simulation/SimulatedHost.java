@@ -14,6 +14,7 @@ import dev.lockstep.cluster.simulation.libvirt.FakeLibvirt;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.node.Nodes;
 import dev.lockstep.colo.volume.ServedVolume;
+import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.net.ConnectException;
@@ -51,7 +52,8 @@ public final class SimulatedHost {
     SimulatedHost(Site site, String name, Path directory) throws IOException {
         this.site = site;
         this.name = name;
-        this.directory = directory; addresses = new SimulatedAddresses(site, this, directory);
+        this.directory = directory;
+        addresses = new SimulatedAddresses(site, this, directory);
         pool = new SimulatedPool(new DirectoryPool(directory, name), site::replicaDeleted);
         pool.initialize();
     }
@@ -64,9 +66,11 @@ public final class SimulatedHost {
         return new SimulatedNetwork(site, this);
     }
 
-    public SimulatedAddresses addresses() { return addresses; }
+    public SimulatedAddresses addresses() {
+        return addresses;
+    }
 
-public SimulatedMounts mounts() {
+    public SimulatedMounts mounts() {
         return mounts;
     }
 
@@ -103,7 +107,8 @@ public SimulatedMounts mounts() {
         Nodes nodes = site.nodes().start(config, etcd);
         ClusterService running =
                 ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt(), mounts, 1));
-        monitor = nodes.monitor(); monitorAddress = config.monitor();
+        monitor = nodes.monitor();
+        monitorAddress = config.monitor();
         service = running;
         changed.signal();
         running.awaitShutdown();

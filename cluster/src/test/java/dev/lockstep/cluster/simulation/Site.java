@@ -77,7 +77,8 @@ public final class Site {
     /// @param runsEtcd whether the first three hosts are the members of etcd, or the first of fewer
     public Site(Path directory, int hostCount, boolean runsEtcd) throws IOException, InterruptedException {
         this.directory = directory;
-        etcd = new SimulatedEtcd(topology, runsEtcd ? NAMES.subList(0, hostCount < 3 ? 1 : 3) : List.of(SimulatedEtcd.EXTERNAL));
+        etcd = new SimulatedEtcd(
+                topology, runsEtcd ? NAMES.subList(0, hostCount < 3 ? 1 : 3) : List.of(SimulatedEtcd.EXTERNAL));
         keys = new SimulatedKeys(etcd, directory.resolve("keys"), NAMES.subList(0, hostCount));
         files = SimulatedFiles.install();
         hypervisors = new Hypervisors(topology, nodes::open, (from, address) -> {
@@ -111,10 +112,7 @@ public final class Site {
     }
 
     /// Runs a scenario on a new cluster with an etcd of its own. A failure has the end of the trace.
-    public static void run(long seed, int hostCount, Scenario scenario) throws IOException { run(seed, hostCount, false, scenario); }
-
-    /// Runs a scenario on a new cluster whose first hosts may be the members of etcd.
-    public static void run(long seed, int hostCount, boolean runsEtcd, Scenario scenario) throws IOException {
+    public static void run(long seed, int hostCount, Scenario scenario) throws IOException {
         run(seed, hostCount, false, scenario);
     }
 

@@ -156,7 +156,10 @@ public record Membership(
     /// @hidden
     public Optional<Membership> withAddresses(List<Member> addresses) {
         List<Member> next = members.stream().map(it -> it.findIn(addresses)).toList();
-        return next.equals(members) ? Optional.empty() : Optional.of(new Membership(version + 1, primary, next, inSync, newcomers, minReplicas, writers, snapshots));
+        return next.equals(members)
+                ? Optional.empty()
+                : Optional.of(
+                        new Membership(version + 1, primary, next, inSync, newcomers, minReplicas, writers, snapshots));
     }
 
     /// Returns the next version, without a member.

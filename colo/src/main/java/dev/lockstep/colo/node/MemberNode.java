@@ -56,7 +56,7 @@ public interface MemberNode {
     /// Stores other addresses for some members, without a resync.
     void setAddresses(List<Member> members) throws IOException, InterruptedException;
 
-void setMinReplicas(int count) throws IOException, InterruptedException;
+    void setMinReplicas(int count) throws IOException, InterruptedException;
 
     void removeMember(String name, boolean force) throws IOException, InterruptedException;
 

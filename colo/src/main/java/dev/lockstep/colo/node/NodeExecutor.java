@@ -109,7 +109,8 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         this.monitor = monitor;
         this.nodes = nodes;
         this.stateFile = stateFile;
-        resyncRate = options.resyncRate; addresses = hosting == null ? List::of : hosting.volume().forwarder()::addresses;
+        resyncRate = options.resyncRate;
+        addresses = hosting == null ? List::of : hosting.volume().forwarder()::addresses;
         upkeep = new ChecksumUpkeep(options, this, monitor);
         checksums = resources.add(new NodeChecksums(
                 options.checksumSettings(),
@@ -304,9 +305,11 @@ final class NodeExecutor implements Actor.Executor, Actor.RecordStore, PeerConne
         if (!rebuilding) {
             path.installed(node);
         }
-        if (!node.memberList().equals(linked) || !addresses.get().equals(linkedAddresses)) { linkedAddresses = addresses.get();
+        if (!node.memberList().equals(linked) || !addresses.get().equals(linkedAddresses)) {
+            linkedAddresses = addresses.get();
             linked = node.memberList();
-            peer.pointAt(linked.stream().map(member -> member.findIn(linkedAddresses))
+            peer.pointAt(linked.stream()
+                    .map(member -> member.findIn(linkedAddresses))
                     .filter(member -> !node.name().equals(Optional.of(member.name())))
                     .collect(Collectors.toMap(
                             Member::name,

@@ -42,7 +42,7 @@ public final class Forwarder implements AutoCloseable {
     private volatile long membersVersion = -1;
 
     private volatile List<Member> addresses = List.of();
-private volatile @Nullable RemoteRoute route;
+    private volatile @Nullable RemoteRoute route;
     private volatile boolean enabled;
     private volatile boolean closed;
 
@@ -121,14 +121,15 @@ private volatile @Nullable RemoteRoute route;
         if (version <= membersVersion) {
             return;
         }
-        
+
         List<Candidate> dropped;
         lock.lock();
         try {
             if (version <= membersVersion) {
                 return;
             }
-            membersVersion = version; List<Peer> peers = peers(members);
+            membersVersion = version;
+            List<Peer> peers = peers(members);
             RemoteRoute current = route;
             dropped = candidates.stream()
                     .filter(it -> !peers.contains(it.peer)

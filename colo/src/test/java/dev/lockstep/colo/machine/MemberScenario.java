@@ -150,8 +150,13 @@ enum MemberScenario {
             moving.keptDown = false;
             world.runUntil(world::isInSync, RECOVERY_MILLIS, "the members are in sync again");
             world.command(world.primary().orElseThrow(), change);
-            world.runUntil(() -> world.arbiter.stored().orElseThrow().members().contains(renumbered), RECOVERY_MILLIS, "the record has the addresses");
-            require(crashes || world.invariants.compared.values().stream().noneMatch(it -> it.get(1)), "only missed writes are copied");
+            world.runUntil(
+                    () -> world.arbiter.stored().orElseThrow().members().contains(renumbered),
+                    RECOVERY_MILLIS,
+                    "the record has the addresses");
+            require(
+                    crashes || world.invariants.compared.values().stream().noneMatch(it -> it.get(1)),
+                    "only missed writes are copied");
             world.recover();
         }
     },

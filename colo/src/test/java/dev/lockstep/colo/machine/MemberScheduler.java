@@ -285,10 +285,13 @@ final class MemberScheduler {
             }
             case MEMBERSHIP ->
                 world.command(
-                        anyPrimary(), world.chance(15) ? new Order.SetAddresses(List.of(new Member(host.name, host.name + ":3", host.name + ":" + world.random.nextInt(4, 8)))) :
-                        world.members().contains(host) && world.chance(60)
-                                ? new Order.RemoveMember(host.name, world.chance(30))
-                                : new Order.AddMember(world.any(world.hosts).member));
+                        anyPrimary(),
+                        world.chance(15)
+                                ? new Order.SetAddresses(List.of(new Member(
+                                        host.name, host.name + ":3", host.name + ":" + world.random.nextInt(4, 8))))
+                                : world.members().contains(host) && world.chance(60)
+                                        ? new Order.RemoveMember(host.name, world.chance(30))
+                                        : new Order.AddMember(world.any(world.hosts).member));
             case MINIMUM -> changeMinimum();
             case FAILOVER -> {
                 if (host.stored.isPresent()) {

@@ -62,7 +62,8 @@ public final class SimulatedEtcd {
     private final Map<Long, Simulator.Timer> expiries = new HashMap<>();
     private final Set<String> stopped = new HashSet<>();
 
-    /// The IP addresses in the peer URLs by ID, and those at which the members listen by machine. The default is the machine's name.
+    /// The IP addresses in the peer URLs by ID, and those at which the members listen by machine. The default is the
+    /// machine's name.
     private final Map<Long, String> peerAddresses = new HashMap<>();
 
     private final Map<String, String> boundAddresses = new HashMap<>();
@@ -193,7 +194,8 @@ public final class SimulatedEtcd {
 
     private boolean areLinked(Member one, Member other) {
         return isRunning(one)
-                && isRunning(other) && (one.equals(other) || isAtPeerAddress(one) || isAtPeerAddress(other))
+                && isRunning(other)
+                && (one.equals(other) || isAtPeerAddress(one) || isAtPeerAddress(other))
                 && topology.connects(one.machine(), other.machine())
                 && trusts(one.machine(), other.machine())
                 && trusts(other.machine(), one.machine());
@@ -255,8 +257,7 @@ public final class SimulatedEtcd {
             case "maintenance/status" -> status(machine);
             case "maintenance/alarm" -> alarms();
             case "cluster/member/list" -> listMembers();
-            case "cluster/member/add" ->
-                addMember(peerAddress(request));
+            case "cluster/member/add" -> addMember(peerAddress(request));
             case "cluster/member/update" -> {
                 peerAddresses.put(request.path("ID").asLong(), peerAddress(request));
                 elect();
@@ -324,17 +325,22 @@ public final class SimulatedEtcd {
     }
 
     private static String peerAddress(ObjectNode request) {
-        return ((Address.Tcp) Address.parse(URI.create(request.at("/peerURLs/0").asText()).getAuthority())).host();
+        return ((Address.Tcp) Address.parse(
+                        URI.create(request.at("/peerURLs/0").asText()).getAuthority()))
+                .host();
     }
 
-    private JsonNode addMember(String ip) throws IOException { String machine = Topology.machineAt(ip);
+    private JsonNode addMember(String ip) throws IOException {
+        String machine = Topology.machineAt(ip);
         if (memberOn(machine).isPresent()) {
             throw new IOException("etcdserver: Peer URLs already exists");
         }
         if (serving.size() < members.size()) {
             throw new IOException("etcdserver: unhealthy cluster");
         }
-        members.add(new Member(++lastMember, machine, false)); peerAddresses.put(lastMember, ip); bind(machine, ip);
+        members.add(new Member(++lastMember, machine, false));
+        peerAddresses.put(lastMember, ip);
+        bind(machine, ip);
         elect();
         return listMembers();
     }

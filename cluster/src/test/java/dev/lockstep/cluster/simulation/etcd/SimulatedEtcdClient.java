@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.arbiter.EtcdMirror;
 import dev.lockstep.nbd.Address;
@@ -104,10 +105,12 @@ final class SimulatedEtcdClient implements EtcdClient {
         if (session.closed) {
             throw new IOException("the client is closed");
         }
-        String ip = ((Address.Tcp) address).host(); String member = Topology.machineAt(ip);
+        String ip = ((Address.Tcp) address).host();
+        String member = Topology.machineAt(ip);
         Deadline deadline = Deadline.after(timeout);
         Time.sleep(etcd.topology.latency());
-        if (reaches(member) && !(etcd.listens(member) && etcd.boundAddress(member).equals(ip))) {
+        if (reaches(member)
+                && !(etcd.listens(member) && etcd.boundAddress(member).equals(ip))) {
             throw new IOException("cannot connect");
         }
         if (reaches(member) && !etcd.trusts(machine, member)) {

@@ -10,6 +10,7 @@ import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.setup.AddressChange;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.nbd.Address;
@@ -44,7 +45,7 @@ public final class SimulatedKeys {
 
     private final Map<String, AddressChange.Settings> addresses = new TreeMap<>();
 
-/// Generates a key, and gives it to some hosts.
+    /// Generates a key, and gives it to some hosts.
     ///
     /// @param directory receives a subdirectory for each host
     public SimulatedKeys(SimulatedEtcd etcd, Path directory, List<String> hosts) throws IOException {
@@ -74,15 +75,24 @@ public final class SimulatedKeys {
             throws IOException {
         HostKeys keys = new HostKeys(files(host), new Installer(host));
         AddressChange.Settings own = addresses(host);
-return new HostConfig(
+        return new HostConfig(
                 host,
                 "",
                 pool,
                 capacityBytes,
                 export,
-                own.listen(), own.monitor(), own.former(),
+                own.listen(),
+                own.monitor(),
+                own.former(),
                 null,
-                new ArbiterOptions(own.etcd() == null ? etcd.options().members() : List.copyOf(own.etcd().members()), null, null, certificates(host), null),
+                new ArbiterOptions(
+                        own.etcd() == null
+                                ? etcd.options().members()
+                                : List.copyOf(own.etcd().members()),
+                        null,
+                        null,
+                        certificates(host),
+                        null),
                 keys.tls(),
                 false,
                 keys.ring().current().fingerprint(),
@@ -93,7 +103,8 @@ return new HostConfig(
 
     /// Returns the addresses in a host's files.
     public AddressChange.Settings addresses(String host) {
-        return addresses.getOrDefault(host, new AddressChange.Settings(new Address.Tcp(host, LISTEN_PORT), List.of(), null, null));
+        return addresses.getOrDefault(
+                host, new AddressChange.Settings(new Address.Tcp(host, LISTEN_PORT), List.of(), null, null));
     }
 
     public void setAddresses(String host, AddressChange.Settings next) {
@@ -154,7 +165,10 @@ return new HostConfig(
     private KeyFiles files(String host) {
         return new KeyFiles(
                 directory.resolve(host).resolve(KeyRing.FILE),
-                etcd.isManaged ? certificates(host) : null, addresses(host).listen().host(), null, null);
+                etcd.isManaged ? certificates(host) : null,
+                addresses(host).listen().host(),
+                null,
+                null);
     }
 
     private void write(String host, KeyRing ring) throws IOException {
@@ -170,7 +184,8 @@ return new HostConfig(
         etcd.elect();
     }
 
-    public void restartMember(String host) { etcd.bind(host, addresses(host).listen().host());
+    public void restartMember(String host) {
+        etcd.bind(host, addresses(host).listen().host());
         trusted.put(host, ring(host));
         etcd.setStopped(host, true);
         Simulator.Timer _ = Simulator.current().after(RESTART_TIME, () -> etcd.setStopped(host, false));

@@ -154,7 +154,7 @@ final class AdviceFollower {
             case RESUME_HOST -> moves.hosts().resume(host.name());
             case REJOIN_HOST -> moves.hosts().join(operator.runningHost().name(), host.name());
             case SET_ADDRESS -> moves.hosts().setAddress(host, String.valueOf(advice.item()), false);
-case ROTATE_KEY -> moves.hosts().rotateKey();
+            case ROTATE_KEY -> moves.hosts().rotateKey();
             case COMPLETE_SHUTDOWN, CANCEL_SHUTDOWN -> operator.call(ClusterCalls.CANCEL_SHUTDOWN, Call.NOTHING);
             case RECOVER_VOLUME -> recover(advice);
             case MOVE_VOLUME -> operator.call(VolumeCalls.MOVE, new VolumeCalls.Move(volume, host.name(), null));

@@ -25,7 +25,7 @@ record HostMoves(Operator operator, Faults faults) {
                 new Move("remove a host", 1, () -> remove(operator.anyHost().name(), false)),
                 new Move("add a host", 2, this::add),
                 new Move("set an address", 2, this::setAddress),
-new Move("rotate the key", 2, this::rotateKey),
+                new Move("rotate the key", 2, this::rotateKey),
                 new Move("shut down", 1, this::shutDown),
                 new Move("status", 2, faults::checkStatus),
                 new Move("wait", 2, () -> Time.sleep(Duration.ofSeconds(operator.oneIn(4) ? 200 : 30))));
@@ -103,8 +103,14 @@ new Move("rotate the key", 2, this::rotateKey),
     }
 
     void setAddress(SimulatedHost host, String listen, boolean force) throws IOException, InterruptedException {
-        operator.run(host, "set-address %s, force %s".formatted(listen, force), _ -> host.addresses().change(listen, force));
-        operator.expect("%s is at %s".formatted(host.name(), listen), catalog -> catalog.presentHosts(host.name()::equals).stream().anyMatch(it -> it.listen().equals(listen)));
+        operator.run(
+                host,
+                "set-address %s, force %s".formatted(listen, force),
+                _ -> host.addresses().change(listen, force));
+        operator.expect(
+                "%s is at %s".formatted(host.name(), listen),
+                catalog -> catalog.presentHosts(host.name()::equals).stream()
+                        .anyMatch(it -> it.listen().equals(listen)));
     }
 
     void addEtcd(SimulatedHost host) throws IOException, InterruptedException {

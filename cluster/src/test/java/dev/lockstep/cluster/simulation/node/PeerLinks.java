@@ -79,7 +79,9 @@ final class PeerLinks {
     /// @throws QmpException if its host runs none of this volume
     <T> T call(String member, Work<T> work) throws IOException {
         SimulatedNodes host = fabric.host(member);
-        if (host == null || !replica.volume.hasAddressOf(host) || !fabric.await(() -> fabric.connects(machine, member), CONNECT_TIMEOUT)) {
+        if (host == null
+                || !replica.volume.hasAddressOf(host)
+                || !fabric.await(() -> fabric.connects(machine, member), CONNECT_TIMEOUT)) {
             throw new IOException("cannot connect to %s: no route to the host".formatted(member));
         }
         return fabric.call(machine, host, SimulatedReplica.IO_TIMEOUT, replica::isEnded, () -> {

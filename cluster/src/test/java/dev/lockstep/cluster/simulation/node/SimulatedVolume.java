@@ -76,7 +76,7 @@ final class SimulatedVolume implements ServedVolume, Exports {
 
     private final VolumeIdentity identity;
     private final SortedSet<String> members = new TreeSet<>();
-private List<Member> addresses = List.of();
+    private List<Member> addresses = List.of();
     private PrimaryPath.@Nullable Route route;
     private @Nullable Identity history;
     private @Nullable Nonce requiredGeneration;
@@ -97,7 +97,9 @@ private List<Member> addresses = List.of();
 
     /// Whether the service has set the address at which a host listens, or none.
     boolean hasAddressOf(SimulatedNodes other) {
-        return addresses.stream().noneMatch(it -> it.name().equals(other.name) && !it.monitor().equals(other.config.monitor().toString()));
+        return addresses.stream()
+                .noneMatch(it -> it.name().equals(other.name)
+                        && !it.monitor().equals(other.config.monitor().toString()));
     }
 
     void setAddresses(List<Member> next) {

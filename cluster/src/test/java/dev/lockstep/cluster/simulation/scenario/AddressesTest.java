@@ -4,10 +4,23 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertRejected
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.assertWritten;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.await;
 import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.BlockDevice;
+import dev.lockstep.block.Seeds;
+import dev.lockstep.block.Slow;
+import dev.lockstep.cluster.setup.AddressChange;
+import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.simulation.Topology;
+import dev.lockstep.nbd.Address;
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 /// `cluster set-address`.
@@ -20,7 +33,12 @@ class AddressesTest {
         String host = Topology.machineAt(ip);
         cluster.site().host(host).addresses().change(ip + ":10900", false);
         awaitHealthy(cluster);
-        assertEquals(List.of(ip + ":10901"), cluster.on(host).status().hosts().stream().filter(it -> it.name().equals(host)).map(it -> it.monitor()).toList());
+        assertEquals(
+                List.of(ip + ":10901"),
+                cluster.on(host).status().hosts().stream()
+                        .filter(it -> it.name().equals(host))
+                        .map(it -> it.monitor())
+                        .toList());
         assertEquals(List.of(), cluster.site().keys().addresses(host).former());
     }
 
@@ -43,7 +61,9 @@ class AddressesTest {
             all.forEach(SimulatedHost::powerOff);
             cluster.start(all.stream().map(SimulatedHost::name).toArray(String[]::new));
             awaitHealthy(cluster);
-            cluster.on("alpha").etcdMembers().forEach(it -> assertEquals(Topology.machineAt(it.host()) + ".2", it.host()));
+            cluster.on("alpha")
+                    .etcdMembers()
+                    .forEach(it -> assertEquals(Topology.machineAt(it.host()) + ".2", it.host()));
             try (BlockDevice disk = cluster.open(all.getLast().name())) {
                 write(disk, 2);
                 assertWritten(disk, 1, 2);
@@ -63,7 +83,9 @@ class AddressesTest {
             for (int steps = 1; left.get() <= 0; steps++) {
                 left.set(steps);
                 cluster.site().setInterceptor((host, point, _) -> {
-                    if (host.equals(bravo) && (point == Site.Point.WRITE || point == Site.Point.WRITTEN) && left.decrementAndGet() == 0) {
+                    if (host.equals(bravo)
+                            && (point == Site.Point.WRITE || point == Site.Point.WRITTEN)
+                            && left.decrementAndGet() == 0) {
                         bravo.kill();
                     }
                 });
@@ -97,16 +119,23 @@ class AddressesTest {
             BooleanSupplier untouched = bravo.sameProcess();
             assertRejected("does not have that address", () -> bravo.addresses().change("alpha:10900", true));
             cluster.site().topology().setCut("bravo", "charlie", true);
-            assertRejected("charlie cannot connect to bravo.2:", () -> bravo.addresses().change("bravo.2:10900", true));
+            assertRejected(
+                    "charlie cannot connect to bravo.2:",
+                    () -> bravo.addresses().change("bravo.2:10900", true));
             cluster.site().topology().repairLinks();
             cluster.site().host("charlie").powerOff();
-            for (String risk : List.of("charlie does not respond", "etcd has no majority without", "vm1 cannot serve without")) {
+            for (String risk :
+                    List.of("charlie does not respond", "etcd has no majority without", "vm1 cannot serve without")) {
                 assertRejected(risk, () -> change(cluster, "bravo.2"));
             }
             assertTrue(untouched.getAsBoolean());
 
             bravo.kill();
-            cluster.site().keys().setAddresses("bravo", new AddressChange.Settings(new Address.Tcp("bravo.2", 10900), List.of(), null, null));
+            cluster.site()
+                    .keys()
+                    .setAddresses(
+                            "bravo",
+                            new AddressChange.Settings(new Address.Tcp("bravo.2", 10900), List.of(), null, null));
             cluster.start("charlie", "bravo");
             cluster.awaitAttention("bravo", "run `lockstep cluster set-address bravo.2:10900`");
             change(cluster, "bravo.2");

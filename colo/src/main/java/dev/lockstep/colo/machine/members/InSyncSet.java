@@ -160,7 +160,7 @@ final class InSyncSet {
             case Order.RemoveMember(String name, boolean force) ->
                 record.member(name).map(_ -> removing(t, name, force));
             case Order.SetAddresses(List<Member> members) -> record.withAddresses(members);
-case Order.SetMinReplicas(int count) -> {
+            case Order.SetMinReplicas(int count) -> {
                 if (t.settings.minReplicas() != 0 && t.settings.minReplicas() != count) {
                     throw new IllegalArgumentException("the primary's configuration sets the minimum; change it there");
                 }
