@@ -6,6 +6,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.ScrubSettings;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.event.EventList;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;

@@ -2,7 +2,12 @@ package dev.lockstep.cluster;
 
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.etcd.EtcdHealth;
 import dev.lockstep.cluster.guest.GuestStatus;
+import dev.lockstep.cluster.report.IoRates;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import java.util.List;
 import java.util.Objects;

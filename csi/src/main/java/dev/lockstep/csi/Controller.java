@@ -3,12 +3,12 @@ package dev.lockstep.csi;
 import static dev.lockstep.csi.Rpc.rejection;
 import static dev.lockstep.csi.Rpc.required;
 
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.mount.MountHost;
-import dev.lockstep.cluster.volume.Inventory;
+import dev.lockstep.cluster.snapshot.Inventory;
 import dev.lockstep.csi.wire.Csi;
 import io.grpc.ServerServiceDefinition;
 import io.grpc.Status;

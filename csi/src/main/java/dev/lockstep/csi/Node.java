@@ -3,7 +3,7 @@ package dev.lockstep.csi;
 import static dev.lockstep.csi.Rpc.rejection;
 import static dev.lockstep.csi.Rpc.required;
 
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.ClaimOwner;

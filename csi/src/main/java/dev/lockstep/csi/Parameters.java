@@ -6,7 +6,7 @@ import dev.lockstep.block.open.Numbers;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.volume.Inventory;
+import dev.lockstep.cluster.snapshot.Inventory;
 import io.grpc.Status;
 import java.util.Comparator;
 import java.util.List;

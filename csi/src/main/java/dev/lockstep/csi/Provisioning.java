@@ -3,12 +3,12 @@ package dev.lockstep.csi;
 import static dev.lockstep.csi.Rpc.rejection;
 import static dev.lockstep.csi.Rpc.required;
 
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.mount.MountHost;
 import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.snapshot.Snapshot;
-import dev.lockstep.cluster.volume.Inventory;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.Inventory;
 import dev.lockstep.csi.wire.Csi;
 import io.grpc.Status;
 import java.io.IOException;

@@ -5,7 +5,7 @@ import static dev.lockstep.csi.Rpc.rejection;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.mount.MountHost;
-import dev.lockstep.cluster.volume.Inventory;
+import dev.lockstep.cluster.snapshot.Inventory;
 import dev.lockstep.csi.wire.Csi;
 import io.grpc.Status;
 import java.io.IOException;

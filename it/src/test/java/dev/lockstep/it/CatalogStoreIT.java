@@ -12,7 +12,7 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterSettings;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.HostLease;
+import dev.lockstep.cluster.host.HostLease;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import java.nio.charset.StandardCharsets;

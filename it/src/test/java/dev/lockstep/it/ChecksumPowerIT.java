@@ -17,7 +17,7 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.intent.WriteIntentFile;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus.HostStatus;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.it.FlushingGuest.Connection;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteDevice;

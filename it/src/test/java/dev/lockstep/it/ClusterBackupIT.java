@@ -16,7 +16,7 @@ import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.s3.S3Settings;
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.backup.ClusterRestore;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.guest.GuestCalls;

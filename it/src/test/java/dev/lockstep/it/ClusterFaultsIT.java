@@ -15,7 +15,7 @@ import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cluster.ClusterCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.service.ClusterService;
 import dev.lockstep.nbd.client.RemoteDevice;
 import dev.lockstep.qmp.Json;

@@ -10,7 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.lockstep.block.Closer;
 import dev.lockstep.block.NeedsRoot;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.nbd.Address;

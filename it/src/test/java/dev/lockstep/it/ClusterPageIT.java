@@ -11,7 +11,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.block.NeedsPeers;
 import dev.lockstep.block.SoakOnly;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.guest.DomainDisk;
+import dev.lockstep.cluster.guest.domain.DomainDisk;
 import dev.lockstep.metrics.MetricsServer;
 import dev.lockstep.metrics.Queries;
 import dev.lockstep.nbd.client.RemoteDevice;

@@ -10,9 +10,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
-import dev.lockstep.cluster.VolumeStatus.Health;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus.Health;
 import dev.lockstep.cluster.service.ClusterService;
 import dev.lockstep.colo.machine.State;
 import dev.lockstep.nbd.client.RemoteDevice;

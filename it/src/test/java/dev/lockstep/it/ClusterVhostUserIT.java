@@ -8,8 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.cluster.VolumeStatus;
-import dev.lockstep.cluster.catalog.VhostSockets;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.volume.VhostSockets;
 import dev.lockstep.nbd.Address;
 import java.nio.file.Files;
 import java.nio.file.Path;

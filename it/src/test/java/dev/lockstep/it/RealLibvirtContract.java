@@ -1,7 +1,7 @@
 package dev.lockstep.it;
 
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.guest.GuestHelper;
+import dev.lockstep.cluster.guest.libvirt.GuestHelper;
 import dev.lockstep.cluster.simulation.libvirt.LibvirtContract;
 import dev.lockstep.colo.PairTls;
 import java.io.IOException;

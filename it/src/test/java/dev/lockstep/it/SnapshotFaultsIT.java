@@ -8,7 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.NeedsPeers;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.schedule.Schedule;
@@ -16,7 +16,7 @@ import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.ReplicaSnapshots;
 import dev.lockstep.nbd.client.RemoteDevice;

@@ -2,8 +2,8 @@ package dev.lockstep.it;
 
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
 import java.io.IOException;
 
 /// Changes one setting of a cluster or of a volume.

@@ -1,7 +1,7 @@
 package dev.lockstep.it;
 
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.colo.Side;
 import java.io.IOException;
 import java.util.ArrayList;

@@ -4,7 +4,7 @@ import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;

@@ -2,9 +2,9 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.block.WriteFlag;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.EtcdMember;
-import dev.lockstep.cluster.HostConfig;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.etcd.EtcdMember;
+import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;

@@ -6,7 +6,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.importer.ImageCopy;
 import dev.lockstep.cluster.importer.ImportSource;

@@ -3,7 +3,7 @@ package dev.lockstep.cli.cluster;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
-import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.setup.ManagedEtcd;
 import dev.lockstep.colo.arbiter.ArbiterOptions;
 import dev.lockstep.nbd.Address;

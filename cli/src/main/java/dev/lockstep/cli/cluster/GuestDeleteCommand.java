@@ -5,7 +5,7 @@ import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.GuestCalls;
-import dev.lockstep.cluster.volume.GuestDeletion;
+import dev.lockstep.cluster.service.GuestDeletion;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

@@ -7,7 +7,7 @@ import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cli.server.ServerProcess;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.RecordJson;

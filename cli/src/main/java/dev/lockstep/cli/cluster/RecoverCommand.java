@@ -2,8 +2,8 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeCopies;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.report.VolumeCopies;
 import dev.lockstep.cluster.catalog.RecordJson;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;

@@ -1,7 +1,7 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.RotationProgress;
+import dev.lockstep.cluster.keys.RotationProgress;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.keys.KeyCalls;
 import java.io.IOException;

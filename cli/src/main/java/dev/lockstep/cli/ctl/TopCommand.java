@@ -9,7 +9,7 @@ import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.MonitorOption;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.Json;

@@ -1,7 +1,7 @@
 package dev.lockstep.cli.demo;
 
 import dev.lockstep.cli.server.ServerProcess;
-import dev.lockstep.cluster.guest.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.UncheckedIOException;

@@ -20,7 +20,7 @@ import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.schedule.Scheduler;
 import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.snapshot.RestoreSnapshots;
-import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.cluster.snapshot.SnapshotService;
 import dev.lockstep.control.command.Command;

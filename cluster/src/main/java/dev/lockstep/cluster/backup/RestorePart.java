@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.backup;
 
 import dev.lockstep.backup.Manifest;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import org.jspecify.annotations.Nullable;
 
 /// One disk of a backup, and the volume that receives it.

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.backup;
 
 import dev.lockstep.backup.Manifest;
-import dev.lockstep.cluster.snapshot.SnapshotGroup;
+import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import org.jspecify.annotations.Nullable;
 
 /// The source ID of a cluster's backup: its snapshot's ID, followed by a label if a requested freeze has failed.

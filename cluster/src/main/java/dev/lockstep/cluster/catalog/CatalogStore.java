@@ -58,7 +58,7 @@ public final class CatalogStore implements AutoCloseable {
 
     static final String ROOT = "lockstep/";
     private static final String CATALOG = ROOT + "cluster/catalog/";
-    static final String ONLINE = ROOT + "cluster/online/";
+    public static final String ONLINE = ROOT + "cluster/online/";
 
     /// The last head that each host has written, which shows the outcome of a transaction whose reply was lost.
     private static final String RECEIPTS = ROOT + "cluster/receipts/";
@@ -458,7 +458,7 @@ public final class CatalogStore implements AutoCloseable {
                 : Json.object().set("requestDeleteRange", key(key));
     }
 
-    static ObjectNode key(String key) {
+    public static ObjectNode key(String key) {
         return Json.object().put("key", Etcd.encode(key));
     }
 

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.claim;
 
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.ProblemKind;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -9,7 +9,7 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Peers;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClaimOwner;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;

@@ -1,14 +1,14 @@
 package dev.lockstep.cluster.claim;
 
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.VolumeClaim;
-import dev.lockstep.cluster.guest.GuestHost;
-import dev.lockstep.cluster.guest.PacedTask;
+import dev.lockstep.cluster.volume.VolumeClaim;
+import dev.lockstep.cluster.guest.agent.GuestHost;
+import dev.lockstep.cluster.runtime.PacedTask;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;

@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.etcd;
 
 import dev.lockstep.block.text.Sizes;
-import dev.lockstep.cluster.EtcdHealth;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;

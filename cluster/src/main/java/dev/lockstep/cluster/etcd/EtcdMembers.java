@@ -2,8 +2,7 @@ package dev.lockstep.cluster.etcd;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cluster.EtcdMember;
-import dev.lockstep.cluster.EtcdMember.State;
+import dev.lockstep.cluster.etcd.EtcdMember.State;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;

@@ -3,6 +3,7 @@ package dev.lockstep.cluster.guest;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Sorted;
+import dev.lockstep.cluster.guest.domain.DomainXml;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Objects;
@@ -31,7 +32,7 @@ public record DeletedGuest(String name, String uuid, Set<String> volumes, Set<St
     }
 
     /// Returns the deleted guests that a host has yet to undefine.
-    static List<DeletedGuest> on(ClusterView view, String host) {
+    public static List<DeletedGuest> on(ClusterView view, String host) {
         return view.catalog().records(PREFIX, DeletedGuest.class).values().stream()
                 .filter(it -> it.hosts.contains(host))
                 .toList();
@@ -46,7 +47,7 @@ public record DeletedGuest(String name, String uuid, Set<String> volumes, Set<St
     }
 
     /// Whether a host's domain with this UUID is still the deleted one.
-    boolean isLeftover(DomainXml domain, List<Guest> guests, String host) {
+    public boolean isLeftover(DomainXml domain, List<Guest> guests, String host) {
         return volumes.stream().anyMatch(domain::mentions)
                 && guests.stream()
                         .noneMatch(it -> it.definition().uuid().equals(uuid)
@@ -60,7 +61,7 @@ public record DeletedGuest(String name, String uuid, Set<String> volumes, Set<St
         store(edit, all);
     }
 
-    CatalogEdit undefinedOn(ClusterView view, String host) {
+    public CatalogEdit undefinedOn(ClusterView view, String host) {
         Set<String> left = new HashSet<>(pendingHosts(view, uuid));
         left.remove(host);
         CatalogEdit edit = new CatalogEdit();

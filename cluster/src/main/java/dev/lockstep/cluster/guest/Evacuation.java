@@ -44,7 +44,7 @@ public record Evacuation(GuestCatalog catalog) {
                     Nothing.class)
             .needs(Feature.GUEST_RELOCATION);
 
-    List<Command<?>> commands() {
+    public List<Command<?>> commands() {
         return List.of(STUCK.serve(it -> listStuck(it.host())), RELOCATE.perform(it -> relocate(it.name())));
     }
 
@@ -60,7 +60,7 @@ public record Evacuation(GuestCatalog catalog) {
     /// Returns why a guest cannot leave its host; empty while another host is left to try.
     ///
     /// @param staying whether a host keeps running
-    static Optional<Stuck> findStuck(ClusterView view, Guest guest, Predicate<String> staying) {
+    public static Optional<Stuck> findStuck(ClusterView view, Guest guest, Predicate<String> staying) {
         GuestRules.Hosts hosts = GuestCatalog.hosts(view, guest.host());
         List<String> others = view.catalog()
                 .presentNames(it -> !it.equals(guest.host()) && hosts.takesGuests(it) && staying.test(it));

@@ -1,6 +1,8 @@
 package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.Sorted;
+import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.libvirt.Instance;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.Map;
@@ -22,7 +24,9 @@ import java.util.function.Consumer;
 /// @param restartCause why the guest was last restarted, since it was last stopped; empty if it was not
 /// @param histories each volume's history when the host's service stopped or a forced recovery began, until that
 ///     host has found that no writes were lost meanwhile
-record Guest(
+///
+/// @hidden
+public record Guest(
         Definition definition,
         Request request,
         Phase phase,
@@ -36,10 +40,10 @@ record Guest(
         String restartCause,
         Map<String, String> histories) {
     /// The destination of a migration that any host may accept.
-    static final String ANY_HOST = "*";
+    public static final String ANY_HOST = "*";
 
     /// The requested state. The names are stored in the catalog.
-    enum Request {
+    public enum Request {
         RUNNING,
         /// Off, after an orderly shutdown.
         STOPPED,
@@ -50,7 +54,7 @@ record Guest(
     }
 
     /// The state that the guest's host has recorded. The names are stored in the catalog.
-    enum Phase {
+    public enum Phase {
         OFF,
         /// The host starts the guest when the fence is in effect.
         STARTING,
@@ -61,7 +65,7 @@ record Guest(
     }
 
     /// The condition of a guest's instance. The names are stored in the catalog.
-    enum Condition {
+    public enum Condition {
         NORMAL,
         /// Paused by an operator.
         SUSPENDED,
@@ -80,7 +84,7 @@ record Guest(
         /// `cluster shutdown` stops it, so its end is not a request to stay off.
         HALTING;
 
-        static Condition of(Instance instance) {
+        public static Condition of(Instance instance) {
             return switch (instance) {
                 case SUSPENDED -> SUSPENDED;
                 case PAUSED -> PAUSED;
@@ -91,12 +95,12 @@ record Guest(
         }
 
         /// Whether the guest is started again however its instance ends.
-        boolean forcesRestart() {
+        public boolean forcesRestart() {
             return this == WRITES_LOST || this == HALTING || this == RELOCATING;
         }
     }
 
-    Guest {
+    public Guest {
         condition = Objects.requireNonNullElse(condition, Condition.NORMAL);
         restartCause = Objects.requireNonNullElse(restartCause, "");
         histories = Sorted.copyOf(Objects.requireNonNullElse(histories, Map.of()));
@@ -106,7 +110,7 @@ record Guest(
     }
 
     /// Returns the record of a new guest, which is started on a host unless it is running there.
-    static Guest added(Definition definition, String host) {
+    public static Guest added(Definition definition, String host) {
         return new Guest(
                 definition,
                 Request.RUNNING,
@@ -122,12 +126,12 @@ record Guest(
                 Map.of());
     }
 
-    String name() {
+    public String name() {
         return definition.name();
     }
 
     /// Returns the hosts that may write to the guest's volumes; empty for all.
-    Set<String> writers() {
+    public Set<String> writers() {
         if (request == Request.REMOVED) {
             return Set.of();
         }
@@ -135,23 +139,23 @@ record Guest(
     }
 
     /// Whether the record shows a QEMU process.
-    boolean hasInstance() {
+    public boolean hasInstance() {
         return phase != Phase.OFF && phase != Phase.STARTING;
     }
 
     /// Whether every volume enforces [#writers].
-    boolean isFenced() {
+    public boolean isFenced() {
         return fenced.containsAll(definition.volumes());
     }
 
-    Guest redefined(Definition next) {
+    public Guest redefined(Definition next) {
         return edit(draft -> {
             draft.definition = next;
             draft.fenced.retainAll(next.volumes());
         });
     }
 
-    Guest requested(Request next) {
+    public Guest requested(Request next) {
         return edit(draft -> {
             draft.request = next;
             if (next == Request.RUNNING && phase == Phase.OFF) {
@@ -168,43 +172,43 @@ record Guest(
 
     /// Asks the host to resume the instance if it is paused. If that host's service is stopped, the guest no
     /// longer waits for it.
-    Guest resumeRequested() {
+    public Guest resumeRequested() {
         return phase == Phase.RUNNING && condition != Condition.WRITES_LOST ? in(Condition.RESUME_REQUESTED) : this;
     }
 
-    Guest in(Condition next) {
+    public Guest in(Condition next) {
         return edit(draft -> draft.condition = next);
     }
 
-    Guest withHistories(Map<String, String> next) {
+    public Guest withHistories(Map<String, String> next) {
         return edit(draft -> draft.histories = next);
     }
 
     /// Records a volume's history for the instance, unless an earlier one is recorded.
-    Guest withHistory(String volume, String history) {
+    public Guest withHistory(String volume, String history) {
         Map<String, String> next = new HashMap<>(histories);
         next.putIfAbsent(volume, history);
         return hasInstance() ? withHistories(next) : this;
     }
 
     /// Lets better hosts take a guest that is starting, or ends that offer. Any host may take a running guest.
-    Guest offered(boolean open) {
+    public Guest offered(boolean open) {
         return edit(draft -> draft.destination = open ? ANY_HOST : host);
     }
 
     /// Asks for a migration of a running guest, or withdraws the request if the destination is empty.
-    Guest migrationRequested(String to) {
+    public Guest migrationRequested(String to) {
         return edit(draft -> {
             draft.destination = to;
             draft.forgetFailures();
         });
     }
 
-    Guest fenceConfirmed(String volume) {
+    public Guest fenceConfirmed(String volume) {
         return edit(draft -> draft.fenced.add(volume));
     }
 
-    Guest running() {
+    public Guest running() {
         return edit(draft -> {
             draft.request = phase == Phase.OFF ? Request.RUNNING : request;
             draft.destination = phase == Phase.STARTING ? "" : destination;
@@ -259,7 +263,7 @@ record Guest(
         });
     }
 
-    Guest migrationAborted(String cause) {
+    public Guest migrationAborted(String cause) {
         return failedOn(destination, "cannot migrate to %s: %s".formatted(destination, cause))
                 .edit(draft -> {
                     draft.deposed.add(destination);
@@ -268,7 +272,7 @@ record Guest(
                 });
     }
 
-    Guest startFailed(String cause) {
+    public Guest startFailed(String cause) {
         return failedOn(host, "cannot start on %s: %s".formatted(host, cause));
     }
 
@@ -279,7 +283,7 @@ record Guest(
         });
     }
 
-    Guest discardedOn(String former) {
+    public Guest discardedOn(String former) {
         return edit(draft -> draft.deposed.remove(former));
     }
 

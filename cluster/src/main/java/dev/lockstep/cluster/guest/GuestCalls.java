@@ -21,7 +21,7 @@ public final class GuestCalls {
     private static final Duration WAITING_TIMEOUT = Duration.ofDays(1);
 
     /// The arguments of a command for one guest.
-    interface Named {
+    public interface Named {
         String name();
     }
 
@@ -195,12 +195,12 @@ public final class GuestCalls {
             Resize.class,
             Resized.class);
 
-    static final Call<Resize, Resized> RESIZE_HERE = Call.internal(
+    public static final Call<Resize, Resized> RESIZE_HERE = Call.internal(
                     "x-host-guest-resize", "Runs `guest-resize` on the guest's host.", Resize.class, Resized.class)
             .within(Duration.ofMinutes(2));
 
     /// Its result has a member for each guest's name.
-    static final Call<Nothing, JsonNode> UPTIMES = Call.internal(
+    public static final Call<Nothing, JsonNode> UPTIMES = Call.internal(
                     "x-host-guest-uptimes",
                     "Returns for how many seconds this host has seen each of its guests running.",
                     Nothing.class,

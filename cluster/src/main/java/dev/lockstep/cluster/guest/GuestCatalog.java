@@ -6,8 +6,9 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.plan.Reachability;
 import java.io.IOException;
 import java.util.List;
@@ -19,42 +20,44 @@ import java.util.stream.Collectors;
 import org.jspecify.annotations.Nullable;
 
 /// Reads and writes the keys `guests/NAME`, `guest-state/NAME` and `guest-volumes/VOLUME`. Thread-safe.
-final class GuestCatalog {
+///
+/// @hidden
+public final class GuestCatalog {
     /// The value of `guests/NAME`.
     ///
     /// @param version the catalog's version before it was written, which tells equal records of different times
     ///     apart
-    record Entry(long version, Guest guest) {}
+    public record Entry(long version, Guest guest) {}
 
     /// Changes a record, or throws to reject the change. It may be called several times, and must not block.
-    interface Change {
+    public interface Change {
         Guest apply(Guest guest, ClusterView view) throws IOException;
     }
 
-    static final String GUESTS = "guests/";
+    public static final String GUESTS = "guests/";
     private static final String VOLUMES = Catalog.GUEST_VOLUMES;
 
     private final CatalogStore store;
     private volatile @Nullable GuestRoster lastRoster;
 
-    GuestCatalog(CatalogStore store) {
+    public GuestCatalog(CatalogStore store) {
         this.store = store;
     }
 
-    CatalogStore store() {
+    public CatalogStore store() {
         return store;
     }
 
     /// Returns the valid records, ordered by name.
-    List<Entry> list(ClusterView view) {
+    public List<Entry> list(ClusterView view) {
         return List.copyOf(view.catalog().records(GUESTS, Entry.class).values());
     }
 
-    List<Guest> guests(ClusterView view) {
+    public List<Guest> guests(ClusterView view) {
         return list(view).stream().map(Entry::guest).toList();
     }
 
-    GuestRoster roster(ClusterView view) {
+    public GuestRoster roster(ClusterView view) {
         GuestRoster known = lastRoster;
         if (known == null || !known.view().equals(view)) {
             known = new GuestRoster(view, guests(view));
@@ -63,21 +66,21 @@ final class GuestCatalog {
         return known;
     }
 
-    Optional<Entry> find(ClusterView view, String name) {
+    public Optional<Entry> find(ClusterView view, String name) {
         return view.catalog().record(GUESTS + name, Entry.class);
     }
 
-    Optional<Guest> guest(ClusterView view, String name) {
+    public Optional<Guest> guest(ClusterView view, String name) {
         return find(view, name).map(Entry::guest);
     }
 
-    Guest require(ClusterView view, String name) throws IOException {
+    public Guest require(ClusterView view, String name) throws IOException {
         return guest(view, name)
                 .orElseThrow(() -> new IOException("there is no such guest; see `lockstep guest list`"));
     }
 
     /// Returns a guest, unless it is being removed.
-    static Guest managed(Guest guest) throws IOException {
+    public static Guest managed(Guest guest) throws IOException {
         if (guest.request() == Guest.Request.REMOVED) {
             throw new IOException("it is being removed; add it again when `lockstep guest list` no longer shows it");
         }
@@ -85,7 +88,7 @@ final class GuestCatalog {
     }
 
     /// Returns a view that has every change that was complete before the call.
-    ClusterView current() throws IOException, InterruptedException {
+    public ClusterView current() throws IOException, InterruptedException {
         ClusterView view = store.refresh();
         if (view.fault() != null) {
             throw new IOException(view.fault());
@@ -96,7 +99,7 @@ final class GuestCatalog {
     /// Returns the edit that adds a guest, whose name must be free.
     ///
     /// @param start whether the guest should run
-    CatalogEdit add(ClusterView view, Definition definition, String host, boolean start, LocalState state)
+    public CatalogEdit add(ClusterView view, Definition definition, String host, boolean start, LocalState state)
             throws IOException {
         if (guests(view).stream().anyMatch(it -> it.definition().uuid().equals(definition.uuid()))) {
             throw new IOException("another guest has its UUID; run `lockstep guest remove` for that one");
@@ -107,7 +110,7 @@ final class GuestCatalog {
 
     /// Returns the edit that changes a guest's definition and local state; an empty one if both are unchanged. The
     /// volumes that it no longer has are [#released].
-    CatalogEdit redefine(ClusterView view, Guest guest, Definition definition, LocalState state) throws IOException {
+    public CatalogEdit redefine(ClusterView view, Guest guest, Definition definition, LocalState state) throws IOException {
         CatalogEdit edit = definition.equals(managed(guest).definition())
                 ? new CatalogEdit()
                 : write(view, guest.redefined(definition));
@@ -129,7 +132,7 @@ final class GuestCatalog {
     }
 
     /// Returns why a guest cannot have a volume; empty if it can.
-    static Optional<String> obstacle(ClusterView view, String volume, String guest) {
+    public static Optional<String> obstacle(ClusterView view, String volume, String guest) {
         VolumeRecord record = view.catalog().volumes().get(volume);
         if (record == null) {
             return Optional.of("there is no volume %s; see `lockstep volume list`".formatted(Names.quote(volume)));
@@ -149,7 +152,7 @@ final class GuestCatalog {
     }
 
     /// Returns the volumes that have left their guest but are still fenced, and that no old instance can write to.
-    List<String> released(ClusterView view) {
+    public List<String> released(ClusterView view) {
         return view.catalog().entries(VOLUMES).entrySet().stream()
                 .filter(entry -> guest(view, entry.getValue())
                         .map(it -> !it.definition()
@@ -163,30 +166,30 @@ final class GuestCatalog {
     }
 
     /// Ends a guest's claim on a volume, if it is still [#released].
-    void free(String volume) throws IOException, InterruptedException {
+    public void free(String volume) throws IOException, InterruptedException {
         ClusterView _ = store.update(view ->
                 released(view).contains(volume) ? new CatalogEdit().delete(VOLUMES + volume) : new CatalogEdit());
     }
 
     /// Adds a guest's local state to an edit, unless it is unchanged.
-    static CatalogEdit put(CatalogEdit edit, ClusterView view, String name, LocalState state) {
+    public static CatalogEdit put(CatalogEdit edit, ClusterView view, String name, LocalState state) {
         return LocalState.find(view, name).equals(Optional.of(state))
                 ? edit
                 : edit.put(LocalState.PREFIX + name, state);
     }
 
     /// Changes the newest record of a guest.
-    void change(String name, Change change) throws IOException, InterruptedException {
+    public void change(String name, Change change) throws IOException, InterruptedException {
         ClusterView _ = store.update(view -> write(view, change.apply(require(view, name), view)));
     }
 
     /// Replaces a record, unless it has changed since it was read. Returns whether it was replaced.
-    boolean replace(Entry read, Guest next) throws IOException, InterruptedException {
+    public boolean replace(Entry read, Guest next) throws IOException, InterruptedException {
         return replace(read, next, _ -> true);
     }
 
     /// Replaces a record, unless it has changed or the newest view fails a condition. Returns whether it did.
-    boolean replace(Entry read, Guest next, Predicate<ClusterView> condition) throws IOException, InterruptedException {
+    public boolean replace(Entry read, Guest next, Predicate<ClusterView> condition) throws IOException, InterruptedException {
         AtomicBoolean replaced = new AtomicBoolean();
         if (!next.equals(read.guest())) {
             ClusterView _ = store.update(view -> {
@@ -223,7 +226,7 @@ final class GuestCatalog {
                 .anyMatch(it -> it.primary().equals(host) && it.writers().contains(host));
     }
 
-    static GuestRules.Hosts hosts(ClusterView view, String self) {
+    public static GuestRules.Hosts hosts(ClusterView view, String self) {
         Reachability links = new Reachability(view);
         return new GuestRules.Hosts(
                 self,

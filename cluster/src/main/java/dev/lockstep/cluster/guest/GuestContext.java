@@ -12,7 +12,9 @@ import java.util.Set;
 /// @param yields whether it shares its host with such a guest, and is the one that moves
 /// @param missingReplicas for each host, how many of the guest's volumes have no replica in sync there. On the
 ///     guest's own host, a replica counts even if it is not in sync. An absent host lacks none
-record GuestContext(
+///
+/// @hidden
+public record GuestContext(
         Storage storage,
         Shutdown shutdown,
         boolean hostAnswers,
@@ -21,7 +23,7 @@ record GuestContext(
         boolean yields,
         Map<String, Integer> missingReplicas) {
     /// In ascending order of severity.
-    enum Storage {
+    public enum Storage {
         SERVING,
         UNAVAILABLE,
         /// A volume repeats a write that has found no space, because QEMU would not pause the guest for it.

@@ -4,6 +4,8 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.guest.Guest.Phase;
+import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.domain.DomainXml;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Comparator;
@@ -110,7 +112,7 @@ public record GuestDefinitions(GuestCatalog catalog, String self, Path socket) {
     }
 
     /// Rejects a domain whose state a host of an earlier release would not restore.
-    static void requireRelease(ClusterView view, DomainXml domain) throws IOException {
+    public static void requireRelease(ClusterView view, DomainXml domain) throws IOException {
         if (domain.tpmVolume().isPresent()) {
             Feature.GUEST_STATE.require(view);
         }
@@ -134,7 +136,7 @@ public record GuestDefinitions(GuestCatalog catalog, String self, Path socket) {
     }
 
     /// Gives up a guest's saved memory and its writable disks outside the cluster. No file is deleted.
-    void discardLocalState(String name) throws IOException, InterruptedException {
+    public void discardLocalState(String name) throws IOException, InterruptedException {
         ClusterView _ = catalog.store().update(view -> {
             Guest guest = catalog.require(view, name);
             LocalState state = LocalState.of(view, name);

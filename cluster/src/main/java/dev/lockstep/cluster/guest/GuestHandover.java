@@ -32,7 +32,7 @@ public record GuestHandover(GuestCatalog catalog, String self) {
             Request.class,
             Nothing.class);
 
-    List<Command<?>> commands() {
+    public List<Command<?>> commands() {
         return List.of(TAKE.perform(it -> take(it.name())), RELEASE.perform(it -> release(it.name())));
     }
 
@@ -88,7 +88,7 @@ public record GuestHandover(GuestCatalog catalog, String self) {
                 : moved;
     }
 
-    static boolean hasLibvirt(ClusterView view, String host) {
+    public static boolean hasLibvirt(ClusterView view, String host) {
         return Readiness.of(view, host).map(Readiness::libvirt).orElse(true);
     }
 }

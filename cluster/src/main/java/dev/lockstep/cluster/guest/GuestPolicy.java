@@ -25,15 +25,15 @@ public record GuestPolicy(int startOrder, int startDelaySeconds, List<String> ap
     }
 
     /// Returns a guest's stored policy. An invalid value counts as the default, and `guest set` replaces it.
-    static GuestPolicy of(ClusterView view, String guest) {
+    public static GuestPolicy of(ClusterView view, String guest) {
         return view.catalog().record(PREFIX + guest, GuestPolicy.class).orElse(DEFAULT);
     }
 
-    GuestPolicy withApartFrom(List<String> guests) {
+    public GuestPolicy withApartFrom(List<String> guests) {
         return new GuestPolicy(startOrder, startDelaySeconds, guests, hosts);
     }
 
-    boolean allows(String host) {
+    public boolean allows(String host) {
         return hosts.isEmpty() || hosts.contains(host);
     }
 

@@ -5,7 +5,7 @@ import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.ShutdownRecord;
+import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.Guest.Condition;
 import dev.lockstep.cluster.guest.Guest.Phase;
@@ -25,7 +25,9 @@ import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /// All guests of one view with their policies, and what follows from them for each guest. Immutable.
-final class GuestRoster {
+///
+/// @hidden
+public final class GuestRoster {
     private final ClusterView view;
     private final Map<String, Guest> guests = new HashMap<>();
     private final Map<String, GuestPolicy> policies = new HashMap<>();
@@ -62,16 +64,16 @@ final class GuestRoster {
                 .orElse(0);
     }
 
-    ClusterView view() {
+    public ClusterView view() {
         return view;
     }
 
-    boolean contains(String name) {
+    public boolean contains(String name) {
         return guests.containsKey(name);
     }
 
     /// Returns a guest's policy, without the rivals that have been removed since.
-    GuestPolicy policy(String name) {
+    public GuestPolicy policy(String name) {
         GuestPolicy stored = policies.getOrDefault(name, GuestPolicy.DEFAULT);
         return stored.apartFrom().isEmpty()
                 ? stored
@@ -87,12 +89,12 @@ final class GuestRoster {
     }
 
     /// Whether the record shows an instance on an online host.
-    boolean isRunning(Guest guest) {
+    public boolean isRunning(Guest guest) {
         return guest.hasInstance() && view.isOnline(guest.host());
     }
 
     /// Returns the guests that must run before this one starts, the first one first.
-    List<Guest> predecessors(Guest guest) {
+    public List<Guest> predecessors(Guest guest) {
         return ordered.stream().takeWhile(it -> rank(it) < rank(guest)).toList();
     }
 
@@ -105,14 +107,14 @@ final class GuestRoster {
     }
 
     /// Returns the rivals of a guest that are on a host, or on their way to it.
-    List<String> rivalsOn(Guest guest, String host) {
+    public List<String> rivalsOn(Guest guest, String host) {
         return rivals(guest).stream()
                 .filter(it -> it.writers().contains(host))
                 .map(Guest::name)
                 .toList();
     }
 
-    GuestContext context(Guest guest, Storage storage, boolean hostAnswers) {
+    public GuestContext context(Guest guest, Storage storage, boolean hostAnswers) {
         List<Guest> rivals = rivals(guest);
         return new GuestContext(
                 storage,
@@ -163,11 +165,11 @@ final class GuestRoster {
     }
 
     /// Returns a guest's status, with its policy and with what the policy causes.
-    GuestStatus status(Guest guest) {
+    public GuestStatus status(Guest guest) {
         return status(guest, List.of());
     }
 
-    GuestStatus status(Guest guest, List<Note> further) {
+    public GuestStatus status(Guest guest, List<Note> further) {
         List<Note> notes = new ArrayList<>(obstacles(guest).notes());
         if (guest.phase() == Phase.STARTING && guest.request() == Request.RUNNING && shutdown.isEmpty()) {
             predecessors(guest).stream()

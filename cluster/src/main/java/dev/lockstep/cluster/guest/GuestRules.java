@@ -5,6 +5,7 @@ import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.cluster.guest.Guest.Request;
 import dev.lockstep.cluster.guest.GuestContext.Shutdown;
 import dev.lockstep.cluster.guest.GuestContext.Storage;
+import dev.lockstep.cluster.guest.libvirt.Instance;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Comparator;
@@ -20,23 +21,25 @@ import java.util.function.Predicate;
 /// A guest that needs another host is a [Vacancy]. All hosts compute the same order of candidates, and each
 /// waits longer than the one before it. A candidate without a working libvirt therefore only delays the next
 /// one.
-final class GuestRules {
+///
+/// @hidden
+public final class GuestRules {
     /// The delay between two candidates.
     static final Duration CANDIDATE_STEP = Duration.ofSeconds(2);
 
     /// The additional delay of a candidate that lacks free memory, or that has failed with this guest.
-    static final Duration LAST_RESORT = Duration.ofSeconds(30);
+    public static final Duration LAST_RESORT = Duration.ofSeconds(30);
 
     /// How long a host that could not start a guest keeps it, to try again.
-    static final Duration RETRY_IN_PLACE = Duration.ofSeconds(5);
+    public static final Duration RETRY_IN_PLACE = Duration.ofSeconds(5);
 
     private GuestRules() {}
 
     /// The hosts as one of them sees them.
     ///
     /// @param up the hosts whose service is running
-    record Hosts(String self, Set<String> up, Set<String> drained) {
-        boolean takesGuests(String host) {
+    public record Hosts(String self, Set<String> up, Set<String> drained) {
+        public boolean takesGuests(String host) {
             return up.contains(host) && !drained.contains(host);
         }
     }
@@ -61,13 +64,13 @@ final class GuestRules {
     }
 
     /// What a host does. The record must have been read before the instance was observed.
-    sealed interface Action {}
+    public sealed interface Action {}
 
     /// Replaces the record, unless it has changed.
-    record Store(Guest next) implements Action {}
+    public record Store(Guest next) implements Action {}
 
     /// A command for the host's libvirt.
-    enum Command implements Action {
+    public enum Command implements Action {
         /// Starts the domain. The result is stored with [Guest#running] or [Guest#startFailed].
         START("starting"),
         SHUT_DOWN("shutting down"),
@@ -80,7 +83,7 @@ final class GuestRules {
         /// Destroys and undefines the domain. Success is stored with [Guest#discardedOn].
         DISCARD("discarding this host's instance, because the guest belongs to another host");
 
-        final String description;
+        public final String description;
 
         Command(String description) {
             this.description = description;
@@ -91,7 +94,7 @@ final class GuestRules {
     ///
     /// @param vacant how long this host has observed the guest's [#vacancy]
     /// @param freeBytes the memory that the guest can use on this host
-    static Optional<Action> decide(
+    public static Optional<Action> decide(
             Guest guest, Hosts hosts, GuestContext context, Instance instance, Duration vacant, long freeBytes) {
         if (guest.request() == Request.REMOVED) {
             return Optional.empty();
@@ -252,12 +255,12 @@ final class GuestRules {
     }
 
     /// Returns the record after a migration. Only the source knows whether the instance has lost writes.
-    static Guest migrated(Guest guest, Storage storage) {
+    public static Guest migrated(Guest guest, Storage storage) {
         return storage == Storage.WRITES_LOST ? guest.migrated().in(Condition.WRITES_LOST) : guest.migrated();
     }
 
     /// Returns why the guest needs another host; empty if it needs none.
-    static Optional<Vacancy> vacancy(Guest guest, Hosts hosts, GuestContext context) {
+    public static Optional<Vacancy> vacancy(Guest guest, Hosts hosts, GuestContext context) {
         if (guest.phase() == Phase.OFF || guest.request() == Request.REMOVED || context.shutdown() != Shutdown.NONE) {
             return Optional.empty();
         }

@@ -5,7 +5,7 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.ShutdownRecord;
+import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.guest.Guest.Condition;
 import dev.lockstep.cluster.guest.Guest.Phase;
 import dev.lockstep.cluster.guest.Guest.Request;
@@ -183,11 +183,11 @@ public record GuestStatus(
                 });
     }
 
-    static State requested(Guest guest) {
+    public static State requested(Guest guest) {
         return guest.request() == Request.RUNNING ? State.RUNNING : State.STOPPED;
     }
 
-    static State state(Guest guest, ClusterView view) {
+    public static State state(Guest guest, ClusterView view) {
         if (guest.request() == Request.REMOVED) {
             return State.REMOVING;
         }
@@ -219,7 +219,7 @@ public record GuestStatus(
     }
 
     /// Returns the deposed hosts that still belong to the cluster.
-    static List<String> deposed(Guest guest, ClusterView view) {
+    public static List<String> deposed(Guest guest, ClusterView view) {
         return view.catalog().presentNames(guest.deposed()::contains);
     }
 

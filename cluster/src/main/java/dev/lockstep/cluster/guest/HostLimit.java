@@ -4,6 +4,7 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.guest.domain.DomainNeeds;
 import java.util.List;
 import java.util.Optional;
 

@@ -2,6 +2,7 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -21,7 +22,9 @@ import java.util.Optional;
 ///     state of its TPM from there yet
 /// @param notes further messages for the status
 /// @param remedies the remedy of each of `notes`. Hosts of release 0.2.0-beta4 store none
-record LocalState(
+///
+/// @hidden
+public record LocalState(
         String host,
         boolean applied,
         boolean ran,
@@ -35,12 +38,12 @@ record LocalState(
     static final String PREFIX = "guest-state/";
 
     /// The state of a guest whose stored definition and volumes replace all that a host has.
-    static final LocalState NONE = unobserved("", false, true);
+    public static final LocalState NONE = unobserved("", false, true);
 
     /// The state of a guest that an earlier release has added, which stores none.
-    static final LocalState OLDER_RELEASE = unobserved("", false, false);
+    public static final LocalState OLDER_RELEASE = unobserved("", false, false);
 
-    LocalState {
+    public LocalState {
         disks = List.copyOf(disks);
         stranded = List.copyOf(stranded);
         notes = List.copyOf(notes);
@@ -49,15 +52,15 @@ record LocalState(
 
     /// Returns the state of a guest that its host has yet to examine. If it has saved memory, its definition counts
     /// as applied, because applying one would discard that memory.
-    static LocalState unobserved(String host, boolean saved, boolean replaced) {
+    public static LocalState unobserved(String host, boolean saved, boolean replaced) {
         return new LocalState(host, saved, false, List.of(), List.of(), "", saved, replaced, List.of(), List.of());
     }
 
-    static Optional<LocalState> find(ClusterView view, String guest) {
+    public static Optional<LocalState> find(ClusterView view, String guest) {
         return view.catalog().record(PREFIX + guest, LocalState.class);
     }
 
-    static LocalState of(ClusterView view, String guest) {
+    public static LocalState of(ClusterView view, String guest) {
         return find(view, guest).orElse(NONE);
     }
 
@@ -65,26 +68,26 @@ record LocalState(
         return note < remedies.size() ? remedies.get(note) : Action.OTHER;
     }
 
-    boolean isAppliedOn(String name) {
+    public boolean isAppliedOn(String name) {
         return applied && host.equals(name);
     }
 
     /// Whether a start on another host would lose data.
-    boolean pinsGuest() {
+    public boolean pinsGuest() {
         return saved || !disks.isEmpty();
     }
 
     /// Returns the state after the stored definition has changed. Only the firmware files still count.
-    LocalState redefined() {
+    public LocalState redefined() {
         return new LocalState(host, false, ran, List.of(), List.of(), nvramFile, false, replaced, List.of(), List.of());
     }
 
-    LocalState withNvramFile(String file) {
+    public LocalState withNvramFile(String file) {
         return new LocalState(host, applied, ran, disks, stranded, file, saved, replaced, notes, remedies);
     }
 
     /// Returns the state once the host's firmware files match their volumes, just before a start.
-    LocalState prepared() {
+    public LocalState prepared() {
         return new LocalState(host, applied, ran, disks, stranded, "", saved, false, notes, remedies);
     }
 }

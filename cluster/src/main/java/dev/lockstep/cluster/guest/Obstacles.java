@@ -23,12 +23,14 @@ import org.jspecify.annotations.Nullable;
 /// @param hosts the other hosts that must not take the guest, each with a sentence that gives the reason
 /// @param misplaced whether its own host is outside its limit
 /// @param notes the messages for the guest's status
-record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes) {
+///
+/// @hidden
+public record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes) {
     /// The remedies of the notes that end with the instance. Its host removes them only after the stop is recorded.
     private static final Set<Action> INSTANCE_REMEDIES =
             Set.of(Action.NONE, Action.PREPARE_MIGRATION, Action.RESTART_GUEST);
 
-    static Obstacles of(ClusterView view, Guest guest) {
+    public static Obstacles of(ClusterView view, Guest guest) {
         Optional<HostLimit> limit = HostLimit.of(view, guest);
         Predicate<String> allowed =
                 host -> limit.map(it -> it.hosts().contains(host)).orElse(true);
@@ -161,7 +163,7 @@ record Obstacles(Map<String, String> hosts, boolean misplaced, List<Note> notes)
     /// Returns why the guest cannot go to a host; empty if it can.
     ///
     /// @param to null for any of the hosts `up`, which include its own
-    String against(@Nullable String to, Set<String> up) {
+    public String against(@Nullable String to, Set<String> up) {
         if (to != null) {
             return hosts.getOrDefault(to, "");
         }

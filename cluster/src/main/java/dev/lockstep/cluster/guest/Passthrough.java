@@ -3,6 +3,8 @@ package dev.lockstep.cluster.guest;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Sorted;
+import dev.lockstep.cluster.guest.domain.Xml;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
@@ -18,11 +20,13 @@ import java.util.stream.Stream;
 ///
 /// @param host the host that has the devices
 /// @param models the [Libvirt#pciModel] of each of the [#devices]; empty if it is not known
-record Passthrough(String host, Map<String, String> models) {
-    static final String PREFIX = "guest-devices/";
+///
+/// @hidden
+public record Passthrough(String host, Map<String, String> models) {
+    public static final String PREFIX = "guest-devices/";
     private static final String PCI = "the PCI device ";
 
-    Passthrough {
+    public Passthrough {
         models = Sorted.copyOf(models);
     }
 
@@ -31,7 +35,7 @@ record Passthrough(String host, Map<String, String> models) {
     }
 
     /// Returns the devices that a guest names by their address, such as `the PCI device 0000:03:00.0`.
-    static List<String> devices(Guest guest) {
+    public static List<String> devices(Guest guest) {
         if (!guest.definition().xml().contains("hostdev")) {
             return List.of();
         }
@@ -85,7 +89,7 @@ record Passthrough(String host, Map<String, String> models) {
     }
 
     /// Returns the PCI devices of a guest that this host lacks or has in another model, for [Readiness#lacks].
-    static List<String> lacks(ClusterView view, Guest guest, Libvirt machine) {
+    public static List<String> lacks(ClusterView view, Guest guest, Libvirt machine) {
         Map<String, String> known = find(view, guest).map(Passthrough::models).orElse(Map.of());
         return models(guest, machine).entrySet().stream()
                 .filter(it -> it.getKey().startsWith(PCI))
@@ -104,7 +108,7 @@ record Passthrough(String host, Map<String, String> models) {
     }
 
     /// Rejects a start with other devices. The host's last report may be older than its last boot.
-    static void requireDevices(ClusterView view, Guest guest, Libvirt machine) throws IOException {
+    public static void requireDevices(ClusterView view, Guest guest, Libvirt machine) throws IOException {
         List<String> lacks = lacks(view, guest, machine);
         if (!lacks.isEmpty()) {
             throw new IOException(("it lacks %s. Correct the address with `virsh edit`, or accept a new device by"
@@ -121,7 +125,7 @@ record Passthrough(String host, Map<String, String> models) {
     }
 
     /// Stores the devices of a guest of this host, if it runs or if they were added here.
-    static void store(GuestCatalog catalog, Guest guest, Libvirt machine) throws IOException, InterruptedException {
+    public static void store(GuestCatalog catalog, Guest guest, Libvirt machine) throws IOException, InterruptedException {
         ClusterView view = catalog.store().view();
         Map<String, String> models = models(guest, machine);
         Optional<Passthrough> stored = find(view, guest);

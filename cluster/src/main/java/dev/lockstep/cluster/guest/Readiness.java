@@ -2,6 +2,8 @@ package dev.lockstep.cluster.guest;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Sorted;
+import dev.lockstep.cluster.guest.agent.HostSurvey;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -15,15 +17,17 @@ import java.util.Optional;
 ///     do not update it
 /// @param errors for each of its own guests whose definition or firmware state it cannot store, the cause
 /// @param kept its [Libvirt#keptDefinitions]. Hosts of release 0.2.0-beta4 do not update it
-record Readiness(
+///
+/// @hidden
+public record Readiness(
         boolean libvirt,
         Map<String, List<String>> lacks,
         Map<String, String> rejections,
         Map<String, String> errors,
         List<String> kept) {
-    static final String PREFIX = "guest-hosts/";
+    public static final String PREFIX = "guest-hosts/";
 
-    Readiness {
+    public Readiness {
         lacks = Sorted.copyOf(lacks);
         rejections = Sorted.copyOf(Objects.requireNonNullElse(rejections, Map.of()));
         errors = Sorted.copyOf(errors);
@@ -31,7 +35,7 @@ record Readiness(
     }
 
     /// Returns a host's last report; empty if it has made none.
-    static Optional<Readiness> of(ClusterView view, String host) {
+    public static Optional<Readiness> of(ClusterView view, String host) {
         return view.catalog().record(PREFIX + host, Readiness.class);
     }
 }

@@ -4,13 +4,15 @@ import java.time.Duration;
 import java.util.Optional;
 
 /// Measures how long one host has observed the same [GuestRules#vacancy] of a guest. One thread uses it.
-final class VacancyTimer {
+///
+/// @hidden
+public final class VacancyTimer {
     private record Observed(GuestRules.Vacancy vacancy, String host) {}
 
     private Optional<Observed> observed = Optional.empty();
     private long sinceNanos;
 
-    Duration observe(Guest guest, GuestRules.Hosts hosts, GuestContext context, long nowNanos) {
+    public Duration observe(Guest guest, GuestRules.Hosts hosts, GuestContext context, long nowNanos) {
         Optional<Observed> now = GuestRules.vacancy(guest, hosts, context).map(it -> new Observed(it, guest.host()));
         if (now.isEmpty() || !now.equals(observed)) {
             observed = now;
@@ -20,7 +22,7 @@ final class VacancyTimer {
     }
 
     /// Begins again, because the catalog was unreachable and the other hosts may need as long to return to it.
-    void reset() {
+    public void reset() {
         observed = Optional.empty();
     }
 }

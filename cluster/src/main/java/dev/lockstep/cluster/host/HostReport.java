@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.IoRates;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.IoRates;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.Sorted;

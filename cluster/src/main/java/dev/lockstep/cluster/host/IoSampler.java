@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.report.IoRates;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;

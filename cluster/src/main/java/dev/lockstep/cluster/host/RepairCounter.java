@@ -2,7 +2,7 @@ package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.runtime.Backoff;
 import dev.lockstep.cluster.runtime.Deadline;

@@ -3,7 +3,7 @@ package dev.lockstep.cluster.importer;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.guest.DomainXml;
+import dev.lockstep.cluster.guest.domain.DomainXml;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.nio.file.Path;

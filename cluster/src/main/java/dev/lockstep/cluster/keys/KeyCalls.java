@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.keys;
 
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.RotationProgress;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.procedure.Waiting;

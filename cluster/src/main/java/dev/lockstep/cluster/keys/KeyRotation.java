@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.keys;
 
-import dev.lockstep.cluster.RotationProgress;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.access.KeyRecord.Phase;

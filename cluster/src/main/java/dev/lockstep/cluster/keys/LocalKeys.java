@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.keys;
 
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.ProblemKind;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.EtcdExposure;
 import dev.lockstep.cluster.access.HostKeys;

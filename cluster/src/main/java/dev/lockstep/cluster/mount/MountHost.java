@@ -7,7 +7,7 @@ import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.volume.Inventory;
+import dev.lockstep.cluster.snapshot.Inventory;
 import dev.lockstep.colo.PairTls;
 import java.io.IOException;
 import java.nio.file.Files;

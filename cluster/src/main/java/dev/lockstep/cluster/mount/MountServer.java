@@ -1,11 +1,11 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.claim.MountServerLink;

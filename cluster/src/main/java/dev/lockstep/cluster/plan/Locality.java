@@ -2,7 +2,7 @@ package dev.lockstep.cluster.plan;
 
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.colo.machine.Membership;

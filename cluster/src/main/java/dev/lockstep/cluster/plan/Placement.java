@@ -3,7 +3,7 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
-import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Collection;

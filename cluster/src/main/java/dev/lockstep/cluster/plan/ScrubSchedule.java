@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.plan;
 
-import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.colo.machine.Membership;

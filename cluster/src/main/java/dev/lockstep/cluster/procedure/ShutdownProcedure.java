@@ -4,7 +4,7 @@ import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterCalls.Stopped;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.runtime.Deadline;

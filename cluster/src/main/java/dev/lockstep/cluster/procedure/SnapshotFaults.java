@@ -2,7 +2,7 @@ package dev.lockstep.cluster.procedure;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.colo.Side.SnapshotFault;
 import java.io.IOException;
 import java.util.ArrayList;

@@ -2,8 +2,8 @@ package dev.lockstep.cluster.procedure;
 
 import dev.lockstep.block.Units;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeCalls.Compared;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.Compared;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.Side.SnapshotFault;
 import java.io.IOException;

@@ -6,7 +6,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.Definition;
+import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.plan.Reachability;
 import java.util.Collection;
 import java.util.Comparator;

@@ -6,7 +6,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.event.ClusterEvent;
-import dev.lockstep.cluster.guest.Definition;
+import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;

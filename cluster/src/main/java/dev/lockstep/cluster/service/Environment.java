@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.service;
 
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.claim.MountServerLink;
-import dev.lockstep.cluster.guest.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.PairTls;

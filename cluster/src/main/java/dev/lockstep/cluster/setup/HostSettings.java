@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.setup;
 
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;

@@ -2,8 +2,8 @@ package dev.lockstep.cluster.setup;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.EtcdMember;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.etcd.EtcdMember;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;

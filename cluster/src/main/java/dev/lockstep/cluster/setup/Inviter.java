@@ -3,7 +3,7 @@ package dev.lockstep.cluster.setup;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyRing;

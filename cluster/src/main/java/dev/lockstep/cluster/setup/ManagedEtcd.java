@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.setup;
 
-import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;
 import java.io.IOException;

@@ -5,6 +5,8 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.ChangesRequest;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Range;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

@@ -6,6 +6,8 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.colo.node.ReplicaSnapshots;

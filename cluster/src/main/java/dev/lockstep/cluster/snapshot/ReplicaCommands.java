@@ -15,6 +15,7 @@ import dev.lockstep.cluster.snapshot.SnapshotCalls.Range;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepRequest;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepResult;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.colo.node.ReplicaSnapshots;

@@ -2,6 +2,8 @@ package dev.lockstep.cluster.snapshot;
 
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.snapshot;
 
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.call.Wanted;
@@ -8,16 +8,21 @@ import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.Definition;
-import dev.lockstep.cluster.guest.GuestService;
+import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
+import dev.lockstep.cluster.snapshot.record.Pin;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
+import dev.lockstep.cluster.snapshot.record.SnapshotName;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.ReplicaSnapshots;
@@ -40,9 +45,11 @@ import org.slf4j.LoggerFactory;
 /// The members of a volume store its revert, and complete it after a crash. A guest has several volumes, so its
 /// revert is also in the catalog until all of them and its definition are restored. The guest cannot start
 /// meanwhile, and another host repeats the revert if this one is lost.
-final class Reverts implements AutoCloseable {
+///
+/// @hidden
+public final class Reverts implements AutoCloseable {
     /// The [Pin#holder] of a snapshot that is being restored.
-    static final String HOLDER = "a revert";
+    public static final String HOLDER = "a revert";
 
     private static final Duration POLL_INTERVAL = Duration.ofMillis(100);
 
@@ -94,7 +101,7 @@ final class Reverts implements AutoCloseable {
     }
 
     /// Returns the IDs of the snapshots to which a volume and its guest are being reverted.
-    static List<String> targets(ClusterView view, VolumeRecord volume) {
+    public static List<String> targets(ClusterView view, VolumeRecord volume) {
         Stream<String> ofGuest = view.catalog().records(Catalog.GUEST_REVERTS, Intent.class).values().stream()
                 .map(Intent::snapshotId)
                 .filter(id -> new SnapshotIndex(view.catalog()).isComplete(volume.id() + "/" + id));
@@ -110,7 +117,7 @@ final class Reverts implements AutoCloseable {
                         .anyMatch(it -> SnapshotIndex.holders(view, it).contains(HOLDER));
     }
 
-    static List<Note> notes(ClusterView view, VolumeRecord volume) {
+    public static List<Note> notes(ClusterView view, VolumeRecord volume) {
         String text =
                 "it is being reverted to %s, and refuses clients meanwhile; if it lacks space, add some or delete other snapshots, or else see `lockstep snapshot revert --help`";
         return targets(view, volume).stream()

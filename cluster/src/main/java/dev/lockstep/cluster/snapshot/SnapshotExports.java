@@ -4,6 +4,8 @@ import dev.lockstep.block.clientlib.Answer;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.nbd.Export;
 import dev.lockstep.nbd.Exports;
 import java.util.List;

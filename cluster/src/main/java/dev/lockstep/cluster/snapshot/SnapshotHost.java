@@ -14,6 +14,8 @@ import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.snapshot.record.Copies;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.colo.node.Nodes;
 import java.io.IOException;
 import java.time.Duration;
@@ -41,7 +43,7 @@ public record SnapshotHost(LocalHost local, Nodes nodes, Peers peers) {
     /// Asks the chosen hosts which snapshots they have.
     ///
     /// @param snapshots the result covers at least their volumes; all volumes if there are none
-    Copies copies(ClusterView view, List<Snapshot> snapshots, Predicate<String> chosen) {
+    public Copies copies(ClusterView view, List<Snapshot> snapshots, Predicate<String> chosen) {
         List<String> volumes =
                 snapshots.stream().map(Snapshot::volume).distinct().toList();
         HostCalls.Report request = new HostCalls.Report(volumes.size() == 1 ? volumes.getFirst() : null);

@@ -15,6 +15,8 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;

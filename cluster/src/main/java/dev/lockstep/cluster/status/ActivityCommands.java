@@ -2,8 +2,8 @@ package dev.lockstep.cluster.status;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cluster.IoHistory;
-import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.report.IoHistory;
+import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;

@@ -1,15 +1,15 @@
 package dev.lockstep.cluster.status;
 
 import dev.lockstep.block.Units;
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.ProblemKind;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
-import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.NodeFacts;

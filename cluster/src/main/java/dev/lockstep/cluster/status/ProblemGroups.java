@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.Problem.Severity;
-import dev.lockstep.cluster.ProblemKind;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.Problem.Severity;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.advice.Note;
 import java.util.ArrayList;
 import java.util.Collections;

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.Reachability;

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.ProblemKind;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.advice.Note;
 
 /// A note on a volume or a guest, with its kind.

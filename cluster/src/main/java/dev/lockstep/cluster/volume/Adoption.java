@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.volume;
 
 import dev.lockstep.block.open.Inherited;
-import dev.lockstep.cluster.VolumeCalls.Disk;
+import dev.lockstep.cluster.volume.VolumeCalls.Disk;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Peers;
 import dev.lockstep.cluster.catalog.Names;

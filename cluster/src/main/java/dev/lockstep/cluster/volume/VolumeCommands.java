@@ -1,13 +1,12 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeCalls.Adopt;
-import dev.lockstep.cluster.VolumeCalls.Create;
-import dev.lockstep.cluster.VolumeCalls.EndImport;
-import dev.lockstep.cluster.VolumeCalls.Move;
-import dev.lockstep.cluster.VolumeCalls.Resize;
-import dev.lockstep.cluster.VolumeCalls.Settings;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls.Adopt;
+import dev.lockstep.cluster.volume.VolumeCalls.Create;
+import dev.lockstep.cluster.volume.VolumeCalls.EndImport;
+import dev.lockstep.cluster.volume.VolumeCalls.Move;
+import dev.lockstep.cluster.volume.VolumeCalls.Resize;
+import dev.lockstep.cluster.volume.VolumeCalls.Settings;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
@@ -15,17 +14,15 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.guest.FirmwareKind;
+import dev.lockstep.cluster.guest.domain.FirmwareKind;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.SpaceCheck;
 import dev.lockstep.cluster.plan.Locality;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.snapshot.Clone;
-import dev.lockstep.cluster.snapshot.SnapshotIndex;
-import dev.lockstep.cluster.status.DeletionRule;
-import dev.lockstep.cluster.status.VolumeObserver;
+import dev.lockstep.cluster.snapshot.record.Clone;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Caller;
 import java.io.IOException;
@@ -110,11 +107,11 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
         VolumeStatus _ = poll(request.name(), VolumeCommands::isInSync, IN_SYNC_TIMEOUT);
     }
 
-    static boolean isInSync(VolumeStatus status) {
+    public static boolean isInSync(VolumeStatus status) {
         return status.inSync() >= Math.min(status.replicas(), status.members().size());
     }
 
-    static int count(long replicas) {
+    public static int count(long replicas) {
         return Math.clamp(replicas, Integer.MIN_VALUE, Integer.MAX_VALUE);
     }
 

@@ -15,8 +15,8 @@ import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.ReplicaRules;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.snapshot.Clone;
-import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.record.Clone;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.qmp.VolumeSelector;
 import java.io.IOException;
 import java.time.Duration;
@@ -64,7 +64,7 @@ public final class VolumeCreation implements AutoCloseable {
     /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
     /// @param sha256 see [VolumeRecord#sha256]
     /// @param dataBytes how much is about to be copied into it
-    String begin(
+    public String begin(
             String name,
             long sizeBytes,
             @Nullable Integer replicas,
@@ -269,7 +269,7 @@ public final class VolumeCreation implements AutoCloseable {
     }
 
     /// Completes a volume.
-    void end(String name, String id) throws IOException, InterruptedException {
+    public void end(String name, String id) throws IOException, InterruptedException {
         try {
             ClusterView _ = host.store()
                     .update(view -> new CatalogEdit()
@@ -284,13 +284,13 @@ public final class VolumeCreation implements AutoCloseable {
     }
 
     /// Ends a command. Its volume is deleted soon, unless it is complete. Does not block.
-    void abandon(String id) {
+    public void abandon(String id) {
         running.remove(id);
         cleaner.wake();
     }
 
     /// Ends a command, and deletes its volume at once if etcd allows that, so that the name is free.
-    void discard(String id) throws InterruptedException {
+    public void discard(String id) throws InterruptedException {
         abandon(id);
         try {
             Duration _ = deleteAbandoned();

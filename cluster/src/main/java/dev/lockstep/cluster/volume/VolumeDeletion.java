@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -9,21 +8,19 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.guest.Definition;
-import dev.lockstep.cluster.guest.GuestService;
+import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.schedule.ScheduleIndex;
 import dev.lockstep.cluster.schedule.Target;
-import dev.lockstep.cluster.snapshot.Copies;
-import dev.lockstep.cluster.snapshot.Snapshot;
-import dev.lockstep.cluster.snapshot.SnapshotIndex;
-import dev.lockstep.cluster.status.VolumeObserver;
+import dev.lockstep.cluster.snapshot.record.Copies;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.time.Duration;
@@ -65,7 +62,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
     }
 
     /// Adds the deletion of a volume, with its settings and its schedules, to an edit.
-    static void addTo(CatalogEdit edit, Catalog catalog, VolumeRecord volume) throws IOException {
+    public static void addTo(CatalogEdit edit, Catalog catalog, VolumeRecord volume) throws IOException {
         VolumeClaim.requireNoHolder(catalog, volume.name());
         edit.delete(catalog.current(volume).orElseThrow(() -> new IOException("it was deleted meanwhile")));
         ScheduleIndex.deleteFor(catalog, Target.volume(volume.name()), edit);
@@ -75,13 +72,13 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
     }
 
     /// Waits until a deletion is visible in the pools and exports of the hosts that have responded.
-    void awaitCleanUp(String name, Map<String, HostReport> reports) throws InterruptedException {
+    public void awaitCleanUp(String name, Map<String, HostReport> reports) throws InterruptedException {
         creation.awaitCleanUp(
                 name, it -> reports.containsKey(it) && reports.get(it).poolFault() == null);
     }
 
     /// Returns the number of a volume's clients, without those that are just disconnecting.
-    int clients(VolumeRecord volume) throws IOException, InterruptedException {
+    public int clients(VolumeRecord volume) throws IOException, InterruptedException {
         return new VolumeObserver(host)
                 .await(volume.name(), it -> it.status().clients() == 0, VolumeStatus.DISCONNECT_TIMEOUT)
                 .status()
@@ -89,7 +86,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
     }
 
     /// Rejects a volume if it or one of its snapshots may have clients, and returns the hosts' reports on it.
-    Map<String, HostReport> requireNoClients(ClusterView before, VolumeRecord volume)
+    public Map<String, HostReport> requireNoClients(ClusterView before, VolumeRecord volume)
             throws IOException, InterruptedException {
         int _ = clients(volume);
         // A host that has lost etcd has no lease, but still serves its clients.
@@ -133,7 +130,7 @@ public record VolumeDeletion(LocalHost host, VolumeCreation creation, GuestServi
     /// Describes the guests, and the snapshots of guests, that have a volume in a read-only drive.
     ///
     /// @param counted selects the guests
-    List<String> readers(ClusterView view, VolumeRecord volume, Predicate<Definition> counted) {
+    public List<String> readers(ClusterView view, VolumeRecord volume, Predicate<Definition> counted) {
         Predicate<Definition> reads = counted.and(it -> it.mediaVolumes().contains(volume.name()));
         SnapshotIndex index = new SnapshotIndex(view.catalog());
         return Stream.concat(

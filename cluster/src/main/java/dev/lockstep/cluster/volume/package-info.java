@@ -1,5 +1,13 @@
-/// The volumes: the commands that change them, and the workers that bring each host's replicas to the state in the
-/// catalog.
+/// What a volume is apart from its users: its commands, its fence, and the rule that protects its copies.
+///
+/// - [VolumeCommands], [VolumeCreation] and [VolumeDeletion] change the catalog. The workers of `volume.replica`
+///   follow it.
+/// - [VolumeFence] limits the hosts that may write. Guests and mounts use it, and a [VolumeClaim] keeps them
+///   apart.
+/// - [DeletionRule] decides whether a copy may be given up.
+///
+/// Snapshots, guests, mounts and schedules lie above. They take part as a [VolumeDependent] or as a
+/// [DeletionRule.Objector].
 @NullMarked
 package dev.lockstep.cluster.volume;
 

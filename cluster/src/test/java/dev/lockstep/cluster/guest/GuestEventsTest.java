@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.guest.Guest.Condition;
+import dev.lockstep.cluster.guest.domain.Definition;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;

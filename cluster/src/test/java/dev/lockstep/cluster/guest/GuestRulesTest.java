@@ -10,6 +10,8 @@ import dev.lockstep.cluster.guest.GuestContext.Shutdown;
 import dev.lockstep.cluster.guest.GuestContext.Storage;
 import dev.lockstep.cluster.guest.GuestRules.Action;
 import dev.lockstep.cluster.guest.GuestRules.Command;
+import dev.lockstep.cluster.guest.domain.Definition;
+import dev.lockstep.cluster.guest.libvirt.Instance;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.HashSet;

@@ -11,6 +11,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.guest.domain.Definition;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;

@@ -3,7 +3,7 @@ package dev.lockstep.cluster.host;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.lockstep.cluster.IoRates;
+import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.nbd.RequestStatistics;
 import dev.lockstep.nbd.RequestStatistics.Operation;
 import java.time.Duration;

@@ -8,7 +8,7 @@ import dev.lockstep.block.Seeds;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Presence;
-import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import java.time.Duration;

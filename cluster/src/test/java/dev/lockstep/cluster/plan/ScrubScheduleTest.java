@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubRecord.Pass;
 import dev.lockstep.cluster.catalog.ScrubSettings;

@@ -13,7 +13,7 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.Definition;
+import dev.lockstep.cluster.guest.domain.Definition;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;

@@ -2,7 +2,7 @@ package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;

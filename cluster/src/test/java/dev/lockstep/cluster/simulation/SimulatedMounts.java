@@ -2,7 +2,7 @@ package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.claim.MountServerLink;

@@ -3,7 +3,7 @@ package dev.lockstep.cluster.simulation;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;

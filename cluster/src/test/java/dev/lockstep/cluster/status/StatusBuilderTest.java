@@ -6,9 +6,9 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.ProblemKind;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;

@@ -2,7 +2,7 @@ package dev.lockstep.cluster.simulation.etcd;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.cluster.training.EtcdStore;

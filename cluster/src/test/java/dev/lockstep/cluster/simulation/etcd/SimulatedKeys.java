@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation.etcd;
 
-import dev.lockstep.cluster.EtcdMember;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.etcd.EtcdMember;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.JoinToken;

@@ -7,9 +7,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.HostConfig;
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.RotationProgress;
+import dev.lockstep.cluster.host.HostConfig;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.keys.RotationProgress;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.call.Connection;

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.simulation.history;
 
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.GuestRecords;
 import dev.lockstep.cluster.runtime.Task;
@@ -12,8 +12,8 @@ import dev.lockstep.cluster.schedule.Target;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Site;
-import dev.lockstep.cluster.snapshot.Snapshot;
-import dev.lockstep.cluster.snapshot.SnapshotIndex;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.machine.Membership;
 import java.io.IOException;
 import java.time.Duration;

@@ -2,7 +2,7 @@ package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
@@ -16,7 +16,7 @@ import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
 import dev.lockstep.cluster.simulation.libvirt.FakeLibvirt;
-import dev.lockstep.cluster.snapshot.SnapshotIndex;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.cluster.training.EtcdStore;
 import java.io.IOException;
 import java.time.Duration;

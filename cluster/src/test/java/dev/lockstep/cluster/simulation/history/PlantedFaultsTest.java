@@ -54,16 +54,16 @@ class PlantedFaultsTest {
                 case DELETION_RULE_IGNORED ->
                     List.of(
                             new Edit(
-                                    "volume/MemberChanges",
+                                    "volume/replica/MemberChanges",
                                     "Disposal.DISMISS, finding())",
                                     "Disposal.DISMISS, finding()).filter(_ -> false)"),
                             new Edit(
-                                    "volume/ReplicaDeletion",
+                                    "volume/replica/ReplicaDeletion",
                                     "disposal, finding)",
                                     "disposal, finding).filter(_ -> false)"));
                 case FENCE_DOES_NOTHING ->
                     List.of(new Edit(
-                            "guest/GuestAgent",
+                            "guest/agent/GuestAgent",
                             "host.volumes().setWriters(volume, read.get().guest().writers());",
                             ""));
                 case REVERT_DROPPED ->

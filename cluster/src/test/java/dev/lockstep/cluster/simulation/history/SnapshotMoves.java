@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation.history;
 
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.runtime.Task;
@@ -9,12 +9,12 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.schedule.ScheduleCalls;
 import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.schedule.Target;
-import dev.lockstep.cluster.snapshot.Snapshot;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.snapshot.SnapshotGroup;
-import dev.lockstep.cluster.snapshot.SnapshotIndex;
-import dev.lockstep.cluster.snapshot.SnapshotLimits;
-import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
+import dev.lockstep.cluster.snapshot.record.SnapshotLimits;
+import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import dev.lockstep.qmp.QmpException;
 import java.io.IOException;
 import java.time.Duration;

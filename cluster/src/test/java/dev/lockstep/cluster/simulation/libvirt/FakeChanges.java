@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
-import dev.lockstep.cluster.guest.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.cluster.guest.Instance;
+import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;

@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
-import dev.lockstep.cluster.guest.Instance;
+import dev.lockstep.cluster.guest.libvirt.Instance;
 import org.jspecify.annotations.Nullable;
 
 /// What one machine's libvirt keeps for a UUID. The TPM's state can outlast the definition.

@@ -4,7 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
-import dev.lockstep.cluster.guest.Instance;
+import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;

@@ -3,8 +3,8 @@ package dev.lockstep.cluster.simulation.libvirt;
 import static dev.lockstep.cluster.simulation.libvirt.FakeDaemon.require;
 
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.guest.Instance;
-import dev.lockstep.cluster.guest.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.Instance;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;

@@ -1,8 +1,8 @@
 package dev.lockstep.cluster.simulation.libvirt;
 
 import dev.lockstep.block.BlockDevice;
-import dev.lockstep.cluster.guest.Instance;
-import dev.lockstep.cluster.guest.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.Instance;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;
 import dev.lockstep.cluster.simulation.Simulator;

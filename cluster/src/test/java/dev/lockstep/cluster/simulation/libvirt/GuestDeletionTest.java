@@ -14,7 +14,7 @@ import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.volume.GuestDeletion;
+import dev.lockstep.cluster.service.GuestDeletion;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;

@@ -11,11 +11,11 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.Slow;
 import dev.lockstep.cluster.ClusterCalls;
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.guest.GuestStatus.PauseReason;
-import dev.lockstep.cluster.guest.Instance;
+import dev.lockstep.cluster.guest.libvirt.Instance;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.colo.volume.ServedVolume;

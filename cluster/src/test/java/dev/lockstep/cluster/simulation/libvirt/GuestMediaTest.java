@@ -12,7 +12,7 @@ import dev.lockstep.block.Slow;
 import dev.lockstep.block.memory.MemoryDevice;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.procedure.DrainProcedure;
 import dev.lockstep.cluster.procedure.MediaVolumes;

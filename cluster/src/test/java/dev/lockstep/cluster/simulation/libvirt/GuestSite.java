@@ -17,7 +17,7 @@ import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.simulation.etcd.SimulatedEtcd;
-import dev.lockstep.cluster.volume.GuestDeletion;
+import dev.lockstep.cluster.service.GuestDeletion;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;

@@ -3,7 +3,7 @@ package dev.lockstep.cluster.simulation.node;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.block.BlockException;
 import dev.lockstep.block.BlockException.Kind;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.simulation.SimulatedProcess;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.simulation.node;
 
 import dev.lockstep.block.filter.throttle.Limits;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.SimulatedProcess;

@@ -7,7 +7,7 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.write;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
 import java.io.IOException;

@@ -4,15 +4,15 @@ import static dev.lockstep.cluster.simulation.scenario.VolumeSite.VOLUME;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Site;
 import dev.lockstep.cluster.simulation.libvirt.Domains;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.volume.GuestDeletion;
+import dev.lockstep.cluster.service.GuestDeletion;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

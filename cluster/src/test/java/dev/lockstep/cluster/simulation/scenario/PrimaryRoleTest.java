@@ -9,7 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Site;
 import java.io.IOException;

@@ -9,7 +9,7 @@ import dev.lockstep.cluster.schedule.ScheduleRequest;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
-import dev.lockstep.cluster.snapshot.SnapshotStatus;
+import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;

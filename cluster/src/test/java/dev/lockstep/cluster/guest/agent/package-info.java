@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.guest.agent;
+
+import org.jspecify.annotations.NullMarked;

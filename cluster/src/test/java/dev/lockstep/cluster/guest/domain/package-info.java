@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.guest.domain;
+
+import org.jspecify.annotations.NullMarked;

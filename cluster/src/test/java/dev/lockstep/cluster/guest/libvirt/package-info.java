@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.guest.libvirt;
+
+import org.jspecify.annotations.NullMarked;

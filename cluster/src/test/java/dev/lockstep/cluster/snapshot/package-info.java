@@ -1,4 +1,0 @@
-@NullMarked
-package dev.lockstep.cluster.snapshot;
-
-import org.jspecify.annotations.NullMarked;

@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.snapshot.record;
+
+import org.jspecify.annotations.NullMarked;

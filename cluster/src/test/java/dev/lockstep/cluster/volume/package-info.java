@@ -1,0 +1,4 @@
+@NullMarked
+package dev.lockstep.cluster.volume;
+
+import org.jspecify.annotations.NullMarked;
