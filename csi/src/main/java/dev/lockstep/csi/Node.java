@@ -3,7 +3,6 @@ package dev.lockstep.csi;
 import static dev.lockstep.csi.Rpc.rejection;
 import static dev.lockstep.csi.Rpc.required;
 
-import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.catalog.ClaimOwner;
@@ -15,6 +14,7 @@ import dev.lockstep.cluster.mount.MountCalls.Attachment;
 import dev.lockstep.cluster.mount.MountHost;
 import dev.lockstep.cluster.mount.MountPoint;
 import dev.lockstep.cluster.runtime.Task;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.csi.wire.Csi;
 import dev.lockstep.csi.wire.Csi.VolumeCapability.Mode;
 import dev.lockstep.unix.MountTable;

@@ -2,9 +2,9 @@ package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.report.VolumeCopies;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.report.VolumeCopies;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import java.io.IOException;
 import org.jspecify.annotations.Nullable;
 import picocli.CommandLine.Command;

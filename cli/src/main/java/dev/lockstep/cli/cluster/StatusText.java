@@ -5,12 +5,12 @@ import dev.lockstep.block.Units;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.report.VolumeCopies;
 import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.qmp.Json;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -182,6 +182,7 @@ public final class StatusText {
 
     private static String state(ClusterStatus.HostStatus host) {
         return (host.online() ? "online" : "offline")
+                + (host.witness() ? ", witness" : "")
                 + (host.mode() == HostRecord.Mode.ACTIVE ? "" : ", " + host.mode());
     }
 

@@ -12,17 +12,17 @@ import dev.lockstep.block.WriteFlag;
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeCalls.Demand;
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.procedure.SpaceEstimate;
-import dev.lockstep.cluster.snapshot.record.Snapshot;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
+import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.Demand;
 import dev.lockstep.colo.volume.ClientServer;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
@@ -82,7 +82,7 @@ final class RestoreWriter {
             plan = space.check(client, true, progress);
         }
         plan.ifPresent(it -> it.warnings().forEach(warning -> progress.accept("warning: " + warning)));
-        long available = settings.cluster().hosts().stream()
+        long available = settings.cluster().storageHosts().stream()
                 .filter(it -> it.online() && it.mode() == HostRecord.Mode.ACTIVE)
                 .count();
         for (RestorePart part : parts) {
@@ -131,7 +131,7 @@ final class RestoreWriter {
     }
 
     private int replicas(RestorePart part) {
-        int hosts = settings.cluster().hosts().size();
+        int hosts = settings.cluster().storageHosts().size();
         return Math.min(hosts, savedReplicas(part) > 0 ? savedReplicas(part) : VolumeRecord.defaultReplicas(hosts));
     }
 

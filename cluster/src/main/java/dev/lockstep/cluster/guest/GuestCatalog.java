@@ -6,10 +6,10 @@ import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.plan.Reachability;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
@@ -110,7 +110,8 @@ public final class GuestCatalog {
 
     /// Returns the edit that changes a guest's definition and local state; an empty one if both are unchanged. The
     /// volumes that it no longer has are [#released].
-    public CatalogEdit redefine(ClusterView view, Guest guest, Definition definition, LocalState state) throws IOException {
+    public CatalogEdit redefine(ClusterView view, Guest guest, Definition definition, LocalState state)
+            throws IOException {
         CatalogEdit edit = definition.equals(managed(guest).definition())
                 ? new CatalogEdit()
                 : write(view, guest.redefined(definition));
@@ -189,7 +190,8 @@ public final class GuestCatalog {
     }
 
     /// Replaces a record, unless it has changed or the newest view fails a condition. Returns whether it did.
-    public boolean replace(Entry read, Guest next, Predicate<ClusterView> condition) throws IOException, InterruptedException {
+    public boolean replace(Entry read, Guest next, Predicate<ClusterView> condition)
+            throws IOException, InterruptedException {
         AtomicBoolean replaced = new AtomicBoolean();
         if (!next.equals(read.guest())) {
             ClusterView _ = store.update(view -> {

@@ -125,7 +125,8 @@ public record Passthrough(String host, Map<String, String> models) {
     }
 
     /// Stores the devices of a guest of this host, if it runs or if they were added here.
-    public static void store(GuestCatalog catalog, Guest guest, Libvirt machine) throws IOException, InterruptedException {
+    public static void store(GuestCatalog catalog, Guest guest, Libvirt machine)
+            throws IOException, InterruptedException {
         ClusterView view = catalog.store().view();
         Map<String, String> models = models(guest, machine);
         Optional<Passthrough> stored = find(view, guest);

@@ -3,8 +3,8 @@ package dev.lockstep.cluster.plan;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
-import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Collection;
 import java.util.Comparator;
@@ -59,6 +59,9 @@ public final class Placement {
 
     /// Returns why a host cannot receive a replica of a volume, as a clause that names it.
     public Optional<String> obstacle(HostRecord host, VolumeRecord volume) {
+        if (host.isWitness()) {
+            return Optional.of(host.name() + " is a witness");
+        }
         if (host.mode() != HostRecord.Mode.ACTIVE) {
             return Optional.of(host.name() + " is " + host.mode());
         }

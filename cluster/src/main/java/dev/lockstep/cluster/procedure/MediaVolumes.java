@@ -5,12 +5,12 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.nbd.NbdUri;
 import dev.lockstep.nbd.client.RemoteOptions;
 import java.io.IOException;
@@ -101,7 +101,7 @@ public record MediaVolumes(ClusterClient client, Network network, Consumer<Strin
         ClusterStatus cluster = client.status();
         for (VolumeStatus volume : candidates(cluster, sha256)) {
             if (isIntact(volume)) {
-                int hosts = cluster.hosts().size();
+                int hosts = cluster.storageHosts().size();
                 raiseReplicas(volume, Math.min(hosts, replicas == 0 ? VolumeRecord.defaultReplicas(hosts) : replicas));
                 return Optional.of(volume.name());
             }

@@ -1,10 +1,6 @@
 package dev.lockstep.cluster.service;
 
 import dev.lockstep.block.text.Sizes;
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeCalls.Demand;
-import dev.lockstep.cluster.volume.VolumeCalls.Demands;
-import dev.lockstep.cluster.volume.VolumeCalls.SpacePlan;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
@@ -19,6 +15,10 @@ import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.Demand;
+import dev.lockstep.cluster.volume.VolumeCalls.Demands;
+import dev.lockstep.cluster.volume.VolumeCalls.SpacePlan;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
 import java.util.ArrayList;
@@ -145,7 +145,7 @@ public record SpaceCommands(LocalHost host) {
         for (Demand demand : fresh) {
             long wanted = demand.replicas() > 0
                     ? demand.replicas()
-                    : VolumeRecord.defaultReplicas(view.catalog().presentHosts().size());
+                    : VolumeRecord.defaultReplicas(view.catalog().storageHosts().size());
             VolumeRecord empty = new VolumeRecord(
                     demand.name(),
                     Names.randomId(),

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.setup;
 
-import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;
 import java.nio.file.Path;

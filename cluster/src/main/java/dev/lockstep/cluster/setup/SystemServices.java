@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.FileSystems;

@@ -6,7 +6,6 @@ import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.LocalHost;
@@ -14,6 +13,7 @@ import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
@@ -90,9 +90,9 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
                             .filter(it -> it.name().startsWith(query.prefix()))
                             .map(it -> describe(view, it))
                             .toList(),
-                    view.catalog().presentHosts().stream()
+                    view.catalog().storageHosts().stream()
                             .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)),
-                    view.catalog().presentHosts().stream()
+                    view.catalog().storageHosts().stream()
                             .collect(Collectors.toMap(HostRecord::name, new Placement(view)::eventualRoomBytes)));
         });
     }

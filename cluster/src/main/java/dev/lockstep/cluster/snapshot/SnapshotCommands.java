@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.snapshot;
 
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -10,6 +9,7 @@ import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.guest.agent.GuestService;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.schedule.Schedule;

@@ -1,13 +1,6 @@
 package dev.lockstep.cluster.status;
 
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.etcd.EtcdHealth;
-import dev.lockstep.cluster.report.IoRates;
-import dev.lockstep.cluster.report.Problem;
-import dev.lockstep.cluster.report.Problem.Severity;
-import dev.lockstep.cluster.report.ProblemKind;
-import dev.lockstep.cluster.report.VolumeStatus;
-import dev.lockstep.cluster.report.VolumeStatus.Replica.State;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -17,18 +10,24 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.HostVersion;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RebuildSettings;
-import dev.lockstep.cluster.pool.RepairRecord;
-import dev.lockstep.cluster.host.ShutdownRecord;
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.etcd.EtcdHealth;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LinkWatch;
 import dev.lockstep.cluster.host.ReplicaSpace;
+import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.plan.Maintenance;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.plan.Reachability;
+import dev.lockstep.cluster.pool.RepairRecord;
+import dev.lockstep.cluster.report.IoRates;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.Problem.Severity;
+import dev.lockstep.cluster.report.ProblemKind;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus.Replica.State;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Copies;
@@ -37,6 +36,7 @@ import dev.lockstep.cluster.status.ProblemGroups.Cause;
 import dev.lockstep.cluster.volume.DeletionRule;
 import dev.lockstep.cluster.volume.Diagnosis;
 import dev.lockstep.cluster.volume.ScrubReport;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.nbd.NbdUri;
@@ -210,17 +210,19 @@ public final class StatusBuilder {
                 .count();
         RepairRecord repairs = RepairRecord.of(view.catalog(), host.name());
         HostVersion version = HostVersion.of(view, host.name());
+        long capacity = host.capacityBytes() > 0 || report == null ? host.capacityBytes() : report.totalBytes();
         return new ClusterStatus.HostStatus(
                 host.name(),
                 host.zone(),
                 host.monitor(),
                 report != null,
                 host.mode(),
-                host.capacityBytes() > 0 || report == null ? host.capacityBytes() : report.totalBytes(),
+                host.isWitness() ? 0 : capacity,
                 report == null ? 0 : report.freeBytes(),
                 placement.provisionedBytes(host.name()),
                 (int) replicas,
                 (int) primaries,
+                host.isWitness(),
                 view.isOnline(host.name()),
                 version.release(),
                 version.format(),
@@ -465,10 +467,9 @@ public final class StatusBuilder {
         List<Symptom> found = new ArrayList<>();
         Advice addHost = Advice.to(Action.ADD_HOST).onVolume(volume.name());
         boolean needsHost = volume.hosts().size() < volume.replicas()
-                || volume.hosts().stream()
-                        .anyMatch(host -> !reports.containsKey(host) || view.mode(host) == HostRecord.Mode.EVACUATED);
+                || volume.hosts().stream().anyMatch(host -> !reports.containsKey(host) || view.isVacated(host));
         if (needsHost && view.isCurrent() && placement.choose(volume, List.of()).isEmpty()) {
-            Stream<Advice> resume = view.catalog().presentHosts().stream()
+            Stream<Advice> resume = view.catalog().storageHosts().stream()
                     .filter(host -> host.mode() != HostRecord.Mode.ACTIVE)
                     .map(host -> Advice.to(Action.RESUME_HOST).onHost(host.name()));
             found.add(new Symptom(
@@ -483,10 +484,10 @@ public final class StatusBuilder {
         if (!sharing.isEmpty()) {
             String text = "the replicas on %s share a zone".formatted(String.join(" and ", sharing));
             Note note = Note.of(text, move(volume, sharing.getLast()), addHost);
-            boolean hasFreeZone = !view.catalog()
-                    .presentNames(
-                            host -> !volume.hosts().contains(host) && placement.neighbours(host, volume.hosts()) == 0)
-                    .isEmpty();
+            boolean hasFreeZone = view.catalog().storageHosts().stream()
+                    .map(HostRecord::name)
+                    .anyMatch(
+                            host -> !volume.hosts().contains(host) && placement.neighbours(host, volume.hosts()) == 0);
             found.add(new Symptom(ProblemKind.SHARED_ZONE, hasFreeZone ? note : note.asNotice()));
         }
         return found;

@@ -1,11 +1,11 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.report.VolumeCopies.Copy;
-import dev.lockstep.cluster.report.VolumeCopies.Data;
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
+import dev.lockstep.cluster.report.VolumeCopies.Copy;
+import dev.lockstep.cluster.report.VolumeCopies.Data;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.snapshot.record.Copies;
 import dev.lockstep.colo.machine.Membership;
 import java.util.List;

@@ -1,14 +1,14 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.report.VolumeCopies.Copy;
-import dev.lockstep.cluster.report.VolumeCopies.Data;
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
+import dev.lockstep.cluster.report.VolumeCopies.Copy;
+import dev.lockstep.cluster.report.VolumeCopies.Data;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;

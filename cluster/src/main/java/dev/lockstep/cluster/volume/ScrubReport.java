@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -10,6 +9,7 @@ import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.ScrubSchedule;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Time;
 import java.time.Duration;
 import java.util.List;

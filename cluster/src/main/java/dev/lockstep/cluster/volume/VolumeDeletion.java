@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.Catalog;
@@ -10,11 +9,12 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
-import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.agent.GuestService;
+import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.schedule.ScheduleIndex;
 import dev.lockstep.cluster.schedule.Target;

@@ -1,11 +1,11 @@
 package dev.lockstep.cluster.volume;
 
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.status.StatusBuilder;
 import java.io.IOException;

@@ -2,10 +2,10 @@ package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.service.ClusterService;

@@ -2,12 +2,12 @@ package dev.lockstep.cluster.simulation;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.call.Connection;
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.qmp.BuildVersion;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;

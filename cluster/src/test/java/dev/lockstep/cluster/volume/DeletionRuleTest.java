@@ -2,7 +2,6 @@ package dev.lockstep.cluster.volume;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -11,6 +10,7 @@ import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.NodeFacts;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.volume.DeletionRule.Disposal;
 import dev.lockstep.cluster.volume.DeletionRule.Finding;
 import dev.lockstep.cluster.volume.DeletionRule.Ground;

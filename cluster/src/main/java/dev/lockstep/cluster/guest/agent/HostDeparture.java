@@ -1,7 +1,6 @@
 package dev.lockstep.cluster.guest.agent;
 
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.guest.Evacuation;
 import dev.lockstep.cluster.guest.Guest;
 import dev.lockstep.cluster.guest.Guest.Phase;
@@ -9,6 +8,7 @@ import dev.lockstep.cluster.guest.GuestCatalog;
 import dev.lockstep.cluster.guest.GuestCatalog.Entry;
 import dev.lockstep.cluster.guest.GuestHandover;
 import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.host.ShutdownRecord;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
 import java.io.IOException;

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.guest.domain;
 
-import dev.lockstep.cluster.guest.libvirt.Libvirt;
-import dev.lockstep.cluster.guest.libvirt.LinuxMachine;
 import dev.lockstep.cluster.guest.LocalState;
 import dev.lockstep.cluster.guest.Passthrough;
+import dev.lockstep.cluster.guest.libvirt.Libvirt;
+import dev.lockstep.cluster.guest.libvirt.LinuxMachine;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Collections;

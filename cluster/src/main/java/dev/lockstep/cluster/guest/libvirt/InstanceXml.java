@@ -2,8 +2,8 @@ package dev.lockstep.cluster.guest.libvirt;
 
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.guest.Readiness;
-import dev.lockstep.cluster.guest.libvirt.Libvirt.Inspection;
 import dev.lockstep.cluster.guest.domain.Xml;
+import dev.lockstep.cluster.guest.libvirt.Libvirt.Inspection;
 import dev.lockstep.colo.volume.ReadOnlyExports;
 import java.io.IOException;
 import java.util.ArrayList;

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.guest.libvirt;
 
 import dev.lockstep.cluster.guest.Readiness;
-import dev.lockstep.cluster.guest.libvirt.Libvirt.Memory;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.domain.Xml;
+import dev.lockstep.cluster.guest.libvirt.Libvirt.Memory;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

@@ -1,16 +1,13 @@
 package dev.lockstep.cluster.snapshot.clone;
 
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeCalls.CloneGuest;
-import dev.lockstep.cluster.volume.VolumeCalls.CloneVolume;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
-import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.GuestDefinitions;
 import dev.lockstep.cluster.guest.agent.GuestService;
+import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.schedule.Deferral;
@@ -19,6 +16,9 @@ import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.snapshot.record.SnapshotGroup;
 import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.cluster.snapshot.record.SnapshotName;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.CloneGuest;
+import dev.lockstep.cluster.volume.VolumeCalls.CloneVolume;
 import dev.lockstep.cluster.volume.VolumeCommands;
 import dev.lockstep.cluster.volume.VolumeCreation;
 import dev.lockstep.colo.machine.Membership;

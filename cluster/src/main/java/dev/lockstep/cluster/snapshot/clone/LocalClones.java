@@ -9,7 +9,7 @@ import dev.lockstep.cluster.pool.CloneOverlay;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.snapshot.record.Clone;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
-import dev.lockstep.colo.node.ImageLayer;
+import dev.lockstep.colo.disk.ImageLayer;
 import java.io.IOException;
 import java.util.Map;
 import java.util.Optional;
@@ -38,7 +38,8 @@ public final class LocalClones implements AutoCloseable {
     /// Returns the layer for a replica that is about to start.
     ///
     /// @param reserve see [CloneOverlay]
-    public ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<BlockDevice> reserve) throws IOException {
+    public ImageLayer open(VolumeRecord volume, Pool.Replica files, UnaryOperator<BlockDevice> reserve)
+            throws IOException {
         Optional<Clone> record = Clone.of(host.view().catalog(), volume);
         if (record.isEmpty()) {
             if (CloneOverlay.isAttached(files)) {

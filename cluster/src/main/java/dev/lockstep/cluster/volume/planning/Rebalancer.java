@@ -1,13 +1,10 @@
 package dev.lockstep.cluster.volume.planning;
 
-import dev.lockstep.cluster.report.Problem;
-import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.plan.RebalanceMove;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
@@ -15,7 +12,10 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.plan.PoolUsage;
+import dev.lockstep.cluster.plan.RebalanceMove;
 import dev.lockstep.cluster.plan.Rebalancing;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.snapshot.record.Clone;

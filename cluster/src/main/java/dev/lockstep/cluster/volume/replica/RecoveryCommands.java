@@ -1,10 +1,5 @@
 package dev.lockstep.cluster.volume.replica;
 
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeCalls.Recover;
-import dev.lockstep.cluster.report.VolumeCopies;
-import dev.lockstep.cluster.report.VolumeCopies.Copy;
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Wanted;
 import dev.lockstep.cluster.catalog.ClusterView;
@@ -14,10 +9,15 @@ import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.report.VolumeCopies;
+import dev.lockstep.cluster.report.VolumeCopies.Copy;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.cluster.volume.Diagnosis;
 import dev.lockstep.cluster.status.StatusBuilder;
+import dev.lockstep.cluster.volume.Diagnosis;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.Recover;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;

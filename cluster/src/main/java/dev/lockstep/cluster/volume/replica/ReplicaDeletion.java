@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.volume.replica;
 
-import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -15,6 +14,7 @@ import dev.lockstep.cluster.volume.DeletionRule.Disposal;
 import dev.lockstep.cluster.volume.DeletionRule.Finding;
 import dev.lockstep.cluster.volume.DeletionRule.Ground;
 import dev.lockstep.cluster.volume.DeletionRule.Objection;
+import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.cluster.volume.scrub.VerifyCommands;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.control.command.Command;

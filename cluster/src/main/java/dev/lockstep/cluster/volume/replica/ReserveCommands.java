@@ -1,13 +1,13 @@
 package dev.lockstep.cluster.volume.replica;
 
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeCalls.Granted;
-import dev.lockstep.cluster.volume.VolumeCalls.Named;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.Granted;
+import dev.lockstep.cluster.volume.VolumeCalls.Named;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.ErrorClass;
 import dev.lockstep.qmp.QmpException;

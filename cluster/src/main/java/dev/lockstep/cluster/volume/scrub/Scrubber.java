@@ -1,12 +1,12 @@
 package dev.lockstep.cluster.volume.scrub;
 
 import dev.lockstep.cluster.catalog.ClusterView;
-import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.catalog.ScrubRecord;
 import dev.lockstep.cluster.catalog.ScrubSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.plan.ScrubSchedule;
+import dev.lockstep.cluster.pool.RepairRecord;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
@@ -15,8 +15,8 @@ import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.Membership;
 import dev.lockstep.colo.machine.Role;
 import dev.lockstep.colo.node.MemberNode;
-import dev.lockstep.colo.primary.VerifyRequest;
-import dev.lockstep.colo.primary.VerifyStep;
+import dev.lockstep.colo.verify.VerifyRequest;
+import dev.lockstep.colo.verify.VerifyStep;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collection;

@@ -1,9 +1,5 @@
 package dev.lockstep.cluster.volume.scrub;
 
-import dev.lockstep.cluster.volume.VolumeCalls;
-import dev.lockstep.cluster.volume.VolumeCalls.Compared;
-import dev.lockstep.cluster.volume.VolumeCalls.Verify;
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
@@ -11,11 +7,15 @@ import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
-import dev.lockstep.cluster.volume.VolumeObserver;
+import dev.lockstep.cluster.report.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeCalls.Compared;
+import dev.lockstep.cluster.volume.VolumeCalls.Verify;
 import dev.lockstep.cluster.volume.VolumeCommands;
+import dev.lockstep.cluster.volume.VolumeObserver;
 import dev.lockstep.colo.Side;
-import dev.lockstep.colo.primary.VerifyRequest;
-import dev.lockstep.colo.primary.VerifyStep;
+import dev.lockstep.colo.verify.VerifyRequest;
+import dev.lockstep.colo.verify.VerifyStep;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;

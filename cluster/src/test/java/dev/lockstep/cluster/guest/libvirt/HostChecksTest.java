@@ -3,8 +3,8 @@ package dev.lockstep.cluster.guest.libvirt;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import dev.lockstep.cluster.guest.Guest;
-import dev.lockstep.cluster.guest.agent.HostSurvey;
 import dev.lockstep.cluster.guest.Passthrough;
+import dev.lockstep.cluster.guest.agent.HostSurvey;
 import dev.lockstep.cluster.guest.domain.Definition;
 import dev.lockstep.cluster.guest.domain.DomainNeeds;
 import dev.lockstep.cluster.guest.domain.Xml;

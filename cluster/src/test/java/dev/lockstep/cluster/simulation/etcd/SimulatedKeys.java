@@ -1,13 +1,13 @@
 package dev.lockstep.cluster.simulation.etcd;
 
-import dev.lockstep.cluster.etcd.EtcdMember;
-import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.etcd.EtcdMember;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
@@ -62,14 +62,20 @@ public final class SimulatedKeys {
 
     /// Returns the configuration that the service of a host reads when it starts. Its TCP addresses have the
     /// host's name.
-    public HostConfig config(String host, Path pool, Address export, Duration heartbeatTimeout, Duration replaceAfter)
+    public HostConfig config(
+            String host,
+            Path pool,
+            long capacityBytes,
+            Address export,
+            Duration heartbeatTimeout,
+            Duration replaceAfter)
             throws IOException {
         HostKeys keys = new HostKeys(files(host), new Installer(host));
         return new HostConfig(
                 host,
                 "",
                 pool,
-                0,
+                capacityBytes,
                 export,
                 new Address.Tcp(host, LISTEN_PORT),
                 new Address.Tcp(host, LISTEN_PORT + 1),

@@ -7,19 +7,19 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.host.HostConfig;
-import dev.lockstep.cluster.report.Problem;
-import dev.lockstep.cluster.keys.RotationProgress;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.etcd.EtcdMembers;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
+import dev.lockstep.cluster.keys.RotationProgress;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.report.Problem;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
@@ -70,7 +70,12 @@ class SimulatedKeysTest {
         Host(String name, SimulatedEtcd etcd, SimulatedKeys keys) throws IOException, InterruptedException {
             this.keys = keys;
             HostConfig config = keys.config(
-                    name, directory.resolve("pool-" + name), new Address.Tcp(name, 1), Duration.ofSeconds(3), SETTLE);
+                    name,
+                    directory.resolve("pool-" + name),
+                    0,
+                    new Address.Tcp(name, 1),
+                    Duration.ofSeconds(3),
+                    SETTLE);
             DirectoryPool pool = new DirectoryPool(config.pool(), name);
             pool.initialize();
             QmpServer server = new QmpServer(BuildVersion.qmpVersion(), Time::now);

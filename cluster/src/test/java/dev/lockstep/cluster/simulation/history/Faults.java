@@ -2,10 +2,10 @@ package dev.lockstep.cluster.simulation.history;
 
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;

@@ -1,11 +1,11 @@
 package dev.lockstep.cluster.simulation.history;
 
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.simulation.SimulatedHost;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
