@@ -1,11 +1,9 @@
 package dev.lockstep.cluster.mount;
 
 import dev.lockstep.block.posix.Libc;
-import dev.lockstep.cluster.VolumeCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClaimOwner;
 import dev.lockstep.cluster.catalog.Names;
-import dev.lockstep.cluster.catalog.VolumeClaim;
 import dev.lockstep.cluster.claim.ClaimCalls;
 import dev.lockstep.cluster.claim.ClaimedDisk;
 import dev.lockstep.cluster.claim.MountServerLink;
@@ -13,6 +11,8 @@ import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;
 import dev.lockstep.qmp.BuildVersion;
