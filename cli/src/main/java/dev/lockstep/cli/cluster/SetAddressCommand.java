@@ -3,7 +3,7 @@ package dev.lockstep.cli.cluster;
 import dev.lockstep.cli.common.ClusterOption;
 import dev.lockstep.cli.common.OptionFile;
 import dev.lockstep.cli.common.ServerConfig;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;

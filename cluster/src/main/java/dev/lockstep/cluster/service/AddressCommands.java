@@ -1,15 +1,15 @@
 package dev.lockstep.cluster.service;
 
-import dev.lockstep.cluster.EtcdHealth;
+import dev.lockstep.cluster.etcd.EtcdHealth;
 import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.VolumeClaim;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.etcd.EtcdMembers;
-import dev.lockstep.cluster.guest.GuestService;
+import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;

@@ -2,7 +2,7 @@ package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Network;

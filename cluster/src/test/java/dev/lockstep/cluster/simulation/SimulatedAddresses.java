@@ -1,6 +1,6 @@
 package dev.lockstep.cluster.simulation;
 
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.host.ClusterSetup;
 import dev.lockstep.cluster.runtime.Deadline;
@@ -44,7 +44,7 @@ public final class SimulatedAddresses implements AddressChange.Machine {
         beforeStep = betweenSteps;
         HostConfig config = site.configure(host.name(), pool);
         AddressChange change = new AddressChange(config, this, host.network(), (Address.Tcp) Address.parse(listen));
-        boolean _ = change.begin(ClusterSetup.savedCatalog(config), force);
+        boolean _ = change.begin(host.savedCatalog(), force);
         Deadline deadline = Deadline.after(Duration.ofSeconds(60));
         for (String remaining = change.complete(); !remaining.isEmpty(); remaining = change.complete()) {
             if (!deadline.pause(Duration.ofSeconds(1))) {

@@ -103,7 +103,7 @@ public final class SimulatedHost {
 
     private void serve(SimulatedProcess own) throws IOException, InterruptedException {
         HostConfig config = site.configure(name, directory);
-        EtcdClient etcd = site.etcd().client(name);
+        EtcdClient etcd = site.etcd().client(name, config.etcd().members());
         Nodes nodes = site.nodes().start(config, etcd);
         ClusterService running =
                 ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt(), mounts, 1));
@@ -201,6 +201,11 @@ public final class SimulatedHost {
     /// Whether the machine refuses connections to the monitor.
     boolean refuses() {
         return powered && monitor == null;
+    }
+
+    /// Returns the catalog in the pool; an empty one if that cannot be read.
+    Catalog savedCatalog() throws IOException {
+        return disk() == SimulatedPool.Condition.WORKING ? pool.loadCatalog() : Catalog.EMPTY;
     }
 
     /// Returns the catalog that the service has; an empty one if it does not run.

@@ -142,7 +142,7 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     @Override
     public GatedTpm gateTpm(String uuid, String name, String version) throws IOException {
-        SocketChannel channel = connect("gate %s\n%s\n%s\n%s\n".formatted(uuid, version, self.monitor(), name));
+        SocketChannel channel = connect("gate %s\n%s\n%s\n%s\n".formatted(uuid, version, gateOwner(), name));
         Gate gate = new Gate(channel, lines(channel));
         try {
             String _ = gate.expect("ready");
@@ -166,10 +166,15 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
         }
     }
 
+    /// A host keeps its gates when its address changes. Hosts on loopback may share a machine and a name.
+    private String gateOwner() {
+        return Address.parse(self.monitor()) instanceof Address.Tcp tcp && !tcp.isLoopback() ? self.name() : self.monitor();
+    }
+
     /// Another cluster on this machine, such as a demo, must not end the gates of this one.
     private boolean isOwnGate(Path file) {
         try {
-            return Files.readString(file).equals(self.monitor());
+            return List.of(gateOwner(), self.monitor()).contains(Files.readString(file));
         } catch (IOException _) {
             return false;
         }

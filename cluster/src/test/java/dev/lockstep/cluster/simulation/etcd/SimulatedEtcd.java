@@ -86,10 +86,15 @@ public final class SimulatedEtcd {
         return new SimulatedEtcdClient(this, machine, options().members());
     }
 
-    /// Returns the options for the present members. The host of a member's address is the name of its machine.
+    /// Returns a new client on a machine that knows only some addresses.
+    public EtcdClient client(String machine, List<Address> configured) {
+        return new SimulatedEtcdClient(this, machine, configured);
+    }
+
+    /// Returns the options for the present members. 
     public ArbiterOptions options() {
         List<Address> addresses = members.stream()
-                .<Address>map(it -> new Address.Tcp(it.machine(), PORT))
+                .<Address>map(it -> new Address.Tcp(boundAddress(it.machine()), PORT))
                 .toList();
         return new ArbiterOptions(addresses, null, null, isManaged ? Path.of(EtcdMember.DIRECTORY) : null, null);
     }

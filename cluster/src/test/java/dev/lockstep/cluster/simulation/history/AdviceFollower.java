@@ -231,7 +231,7 @@ final class AdviceFollower {
         site.etcd().setAvailable(true);
         site.topology().repairLinks();
         for (Address member : site.etcd().options().members()) {
-            String machine = ((Address.Tcp) member).host();
+            String machine = Topology.machineAt(((Address.Tcp) member).host());
             if (Site.NAMES.contains(machine) && !moves.faults().isDestroyed(machine)) {
                 site.host(machine).start();
             }
