@@ -4,8 +4,29 @@ import static dev.lockstep.it.ClusterGuestStages.concurrently;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.block.NeedsRoot;
+import dev.lockstep.nbd.Address;
+import dev.lockstep.nbd.NbdUri;
+import dev.lockstep.nbd.client.RemoteDevice;
+import dev.lockstep.nbd.client.RemoteOptions;
+import java.io.IOException;
+import java.nio.ByteBuffer;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.MethodOrderer;
 import org.junit.jupiter.api.Order;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestInstance;
+import org.junit.jupiter.api.TestMethodOrder;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.api.io.TempDir;
 
 /// Carries out `docs/cluster-network.md` on three [Hosts] with two networks, each with a member of etcd.
 @NeedsRoot
@@ -25,8 +46,9 @@ class ClusterNetworkIT {
     private int written;
 
     @RegisterExtension
-    final Stages stages = new Stages(() -> all().forEach(host -> System.out.println(
-            host.attempt("journalctl -n 60 -u 'lockstep*'; journalctl -n 20 -u etcd; timeout 20 lockstep cluster status").output())));
+    final Stages stages = new Stages(() -> all().forEach(host -> System.out.println(host.attempt(
+                    "journalctl -n 60 -u 'lockstep*'; journalctl -n 20 -u etcd; timeout 20 lockstep cluster status")
+            .output())));
 
     @BeforeAll
     void boot(@TempDir Path temporary) {
@@ -41,7 +63,8 @@ class ClusterNetworkIT {
     @Test
     @Order(1)
     void a_cluster_forms_on_the_general_network() throws Exception {
-        String install = Guide.read("install").get("apt-get install").lines().findFirst().orElseThrow();
+        String install =
+                Guide.read("install").get("apt-get install").lines().findFirst().orElseThrow();
         concurrently(all(), host -> host.run(install + "\n" + GUIDE.get("apt-get install")));
         Host alpha = hosts.get("alpha");
         String join = ClusterGuestStages.joinCommand(alpha.run(GUIDE.get("lockstep cluster init")));
@@ -103,7 +126,10 @@ class ClusterNetworkIT {
     @Timeout(600)
     void all_hosts_lose_their_addresses_at_once() throws Exception {
         concurrently(all(), host -> {
-            host.run(adapt(host, "systemctl stop lockstep@cluster etcd; ip link del eth1; ip address replace 10.0.0.11/24 dev eth0"));
+            host.run(
+                    adapt(
+                            host,
+                            "systemctl stop lockstep@cluster etcd; ip link del eth1; ip address replace 10.0.0.11/24 dev eth0"));
             host.setConnected(true);
         });
         Host alpha = hosts.get("alpha");
@@ -141,7 +167,10 @@ class ClusterNetworkIT {
 
     /// Returns how much a host's service has read and written since its start.
     private static long transferredBytes(Host host) {
-        return host.run("grep char /proc/$(systemctl show -P MainPID lockstep@cluster)/io | cut -d' ' -f2").lines().mapToLong(Long::parseLong).sum();
+        return host.run("grep char /proc/$(systemctl show -P MainPID lockstep@cluster)/io | cut -d' ' -f2")
+                .lines()
+                .mapToLong(Long::parseLong)
+                .sum();
     }
 
     private static RemoteDevice open(Host host, String volume) throws IOException {
@@ -156,7 +185,10 @@ class ClusterNetworkIT {
             Future<?> operator = thread.submit(commands);
             do {
                 for (RemoteDevice disk : List.of(triple, single)) {
-                    disk.write((long) written * BLOCK_BYTES, ByteBuffer.allocate(BLOCK_BYTES).putInt(0, written + 1), Set.of());
+                    disk.write(
+                            (long) written * BLOCK_BYTES,
+                            ByteBuffer.allocate(BLOCK_BYTES).putInt(0, written + 1),
+                            Set.of());
                 }
                 written++;
                 // The pause limits the load.

@@ -1,13 +1,12 @@
 package dev.lockstep.cluster.service;
 
-import dev.lockstep.cluster.etcd.EtcdHealth;
 import dev.lockstep.cluster.access.KeyRecord;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.etcd.EtcdHealth;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.guest.agent.GuestService;
 import dev.lockstep.cluster.host.HostCalls;
@@ -15,6 +14,7 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.setup.AddressChange;
+import dev.lockstep.cluster.volume.VolumeClaim;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;

@@ -2,7 +2,6 @@ package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.Closer;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.call.Network;
@@ -11,6 +10,7 @@ import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.etcd.EtcdMembers;
 import dev.lockstep.cluster.host.HostCalls;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command.Nothing;
 import dev.lockstep.nbd.Address;

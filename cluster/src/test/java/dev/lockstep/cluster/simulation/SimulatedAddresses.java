@@ -1,8 +1,7 @@
 package dev.lockstep.cluster.simulation;
 
-import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.call.Connection;
-import dev.lockstep.cluster.host.ClusterSetup;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;

@@ -168,7 +168,9 @@ public record GuestHelper(Path socket, HostRecord self, PairTls tls) implements 
 
     /// A host keeps its gates when its address changes. Hosts on loopback may share a machine and a name.
     private String gateOwner() {
-        return Address.parse(self.monitor()) instanceof Address.Tcp tcp && !tcp.isLoopback() ? self.name() : self.monitor();
+        return Address.parse(self.monitor()) instanceof Address.Tcp tcp && !tcp.isLoopback()
+                ? self.name()
+                : self.monitor();
     }
 
     /// Another cluster on this machine, such as a demo, must not end the gates of this one.

@@ -91,7 +91,7 @@ public final class SimulatedEtcd {
         return new SimulatedEtcdClient(this, machine, configured);
     }
 
-    /// Returns the options for the present members. 
+    /// Returns the options for the present members.
     public ArbiterOptions options() {
         List<Address> addresses = members.stream()
                 .<Address>map(it -> new Address.Tcp(boundAddress(it.machine()), PORT))

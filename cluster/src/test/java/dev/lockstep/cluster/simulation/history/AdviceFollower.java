@@ -19,6 +19,7 @@ import dev.lockstep.cluster.simulation.Scratch;
 import dev.lockstep.cluster.simulation.SimulatedHost;
 import dev.lockstep.cluster.simulation.SimulatedPool.Condition;
 import dev.lockstep.cluster.simulation.Site;
+import dev.lockstep.cluster.simulation.Topology;
 import dev.lockstep.cluster.snapshot.record.Snapshot;
 import dev.lockstep.cluster.volume.VolumeCalls;
 import dev.lockstep.nbd.Address;
