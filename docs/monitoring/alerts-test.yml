@@ -139,6 +139,24 @@ tests:
           - {labels: '{alertname="LockstepPoolFilling"}', value: 1}
           - {labels: '{alertname="LockstepGuestFailed"}', value: 1}
 
+  - name: one drive of a host is missing, and another is nearly full
+    interval: 1m
+    input_series:
+      - {series: 'lockstep_cluster_drive_state{instance="a", host="a", drive="/d1", state="missing"}', values: 1x10}
+      - {series: 'lockstep_cluster_drive_state{instance="a", host="a", drive="/d2", state="ok"}', values: 1x10}
+      - {series: 'lockstep_cluster_drive_free_bytes{instance="a", host="a", drive="/d1"}', values: 0x10}
+      - {series: 'lockstep_cluster_drive_total_bytes{instance="a", host="a", drive="/d1"}', values: 0x10}
+      - {series: 'lockstep_cluster_drive_free_bytes{instance="a", host="a", drive="/d2"}', values: 5x10}
+      - {series: 'lockstep_cluster_drive_total_bytes{instance="a", host="a", drive="/d2"}', values: 100x10}
+      - {series: 'lockstep_cluster_drive_free_bytes{instance="a", host="b", drive="/d1"}', values: 5x10}
+      - {series: 'lockstep_cluster_drive_total_bytes{instance="a", host="b", drive="/d1"}', values: 100x10}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="LockstepDriveUnusable"}', value: 1}
+          - {labels: '{alertname="LockstepDriveFilling"}', value: 1}
+
   - name: etcd has lost a member, and its database is nearly full
     interval: 1m
     input_series:

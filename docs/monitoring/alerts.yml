@@ -168,6 +168,23 @@ groups:
         annotations:
           summary: 'The drive of {{ $labels.host }} keeps damaging blocks. Check or replace it, and then run `lockstep cluster resume {{ $labels.host }}`.'
 
+      - alert: LockstepDriveUnusable
+        expr: group by (cluster_id, host, drive) (lockstep_cluster_drive_state{state!~"ok|full"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The drive {{ $labels.drive }} of {{ $labels.host }} is missing, hangs or has failed. `lockstep cluster status` shows the remedy.'
+
+      # LockstepPoolFilling covers a host with one drive.
+      - alert: LockstepDriveFilling
+        expr: |
+          min by (cluster_id, host, drive) (lockstep_cluster_drive_free_bytes / lockstep_cluster_drive_total_bytes < 0.1)
+          and on (cluster_id, host) count by (cluster_id, host, instance) (lockstep_cluster_drive_total_bytes) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The drive {{ $labels.drive }} of {{ $labels.host }} has under 10 % free. Add space, or move replicas with `lockstep volume move`.'
+
       - alert: LockstepPoolFilling
         expr: |
           min by (cluster_id, host) (lockstep_cluster_host_free_bytes / lockstep_cluster_host_capacity_bytes < 0.1 and lockstep_cluster_host_online == 1)

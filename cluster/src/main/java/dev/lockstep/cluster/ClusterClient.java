@@ -147,7 +147,8 @@ public final class ClusterClient implements AutoCloseable {
                         volume.replicas() == 0 ? null : volume.replicas(),
                         importing,
                         sha256,
-                        takesData ? volume.data() : null));
+                        takesData ? volume.data() : null,
+                        volume.driveClass()));
     }
 
     /// Keeps the schedules for all away from new volumes until they have joined a guest.

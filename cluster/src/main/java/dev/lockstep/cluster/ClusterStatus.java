@@ -1,11 +1,13 @@
 package dev.lockstep.cluster;
 
 import dev.lockstep.cluster.advice.Note;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.schedule.ScheduleStatus;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -62,6 +64,17 @@ public record ClusterStatus(
                 .toList();
     }
 
+    /// Returns the drives of all hosts.
+    public List<DriveStatus> drives() {
+        return hosts.stream().flatMap(it -> it.drives().stream()).toList();
+    }
+
+    public Optional<DriveStatus> drive(DriveRecord drive) {
+        return drives().stream()
+                .filter(it -> it.host().equals(drive.host()) && it.id().equals(drive.id()))
+                .findFirst();
+    }
+
     /// Returns the I/O rates of all volumes together.
     public IoRates io() {
         return volumes.stream().flatMap(it -> Stream.ofNullable(it.io())).reduce(IoRates.IDLE, IoRates::plus);
@@ -76,19 +89,20 @@ public record ClusterStatus(
     ///
     /// @param online whether its service responds
     /// @param mode `active`, `drained`, or `evacuated` if its replicas move away too
-    /// @param capacityBytes the configured limit, or else the size of the pool's file system; 0 if unknown
-    /// @param freeBytes the free space of the pool's file system; 0 if unknown
+    /// @param capacityBytes the configured limit, or else the size of the pool's drives; 0 if unknown
+    /// @param freeBytes the free space of the pool's drives; 0 if unknown
     /// @param provisionedBytes the sum of its replicas' sizes
     /// @param replicas how many volumes have it as a member, or are to
     /// @param witness whether it has neither replicas nor guests; its capacity is then 0
     /// @param leased whether it holds its lease in etcd, without which it receives no replicas
     /// @param version the version of Lockstep that it runs, or ran last; null if that release does not publish it
     /// @param format the newest catalog format that this version supports
-    /// @param poolBytes the size of the pool's file system; 0 if unknown
+    /// @param poolBytes the size of the pool's drives; 0 if unknown
     /// @param repairedBlocks how many damaged blocks of 4 KiB have been repaired in its pool
     /// @param driveFailing whether so many were repaired recently that its drive needs attention
     /// @param io the mean of the last 10 s, over its clients; null if it does not report that
     /// @param absence null unless it is known to be down: it has no lease or no usable pool, or is isolated
+    /// @param drives its drives, which together are its pool; none for a witness or an earlier release
     public record HostStatus(
             String name,
             String zone,
@@ -108,7 +122,12 @@ public record ClusterStatus(
             long repairedBlocks,
             boolean driveFailing,
             @Nullable IoRates io,
-            @Nullable Absence absence) {}
+            @Nullable Absence absence,
+            List<DriveStatus> drives) {
+        public HostStatus {
+            drives = Objects.requireNonNullElse(drives, List.of());
+        }
+    }
 
     /// How long a host has been down, and what becomes of its replicas.
     ///

@@ -38,10 +38,13 @@ public final class VolumeCalls {
 
             @Argument("How many bytes are about to be copied into it. Only hosts with room for them are chosen.")
             @Nullable
-            Long data) {
+            Long data,
+
+            @Argument("The class of the drives for its replicas. By default, any drive is used.") @Nullable
+            String driveClass) {
         /// Describes a writable volume.
         public Create(String name, long size, @Nullable Long replicas, boolean importing) {
-            this(name, size, replicas, importing, null, null);
+            this(name, size, replicas, importing, null, null, null);
         }
     }
 
@@ -54,7 +57,19 @@ public final class VolumeCalls {
             long size,
 
             @Argument("The number of replicas of a new volume; 0 for the default.")
-            long replicas) {}
+            long replicas,
+
+            @Argument("The class of the drives for its replicas, if it is new.") @Nullable
+            String driveClass) {
+        public Demand {
+            // A service of an earlier release rejects the argument.
+            driveClass = "".equals(driveClass) ? null : driveClass;
+        }
+
+        public Demand(String name, long data, long size, long replicas) {
+            this(name, data, size, replicas, null);
+        }
+    }
 
     public record Demands(
             @Argument("The volumes.") List<Demand> volumes,
@@ -106,7 +121,14 @@ public final class VolumeCalls {
             Long iops,
 
             @Argument("The most bytes read and written per second; 0 for no limit.") @Nullable
-            Long bandwidth) {}
+            Long bandwidth,
+
+            @Argument("The class of the drives for its replicas; empty for any drive.") @Nullable
+            String driveClass) {
+        public Settings(String name, @Nullable Long replicas, @Nullable Long iops, @Nullable Long bandwidth) {
+            this(name, replicas, iops, bandwidth, null);
+        }
+    }
 
     public record Move(
             @Argument("The volume's name.") String name,
@@ -148,7 +170,16 @@ public final class VolumeCalls {
             Long size,
 
             @Argument("The number of replicas. The default is that of the snapshot's volume.") @Nullable
-            Long replicas) {}
+            Long replicas,
+
+            @Argument(
+                    "The class of the drives for its replicas; empty for any drive. The default is that of the snapshot's volume.")
+            @Nullable
+            String driveClass) {
+        public CloneVolume(String name, String from, @Nullable Long size, @Nullable Long replicas) {
+            this(name, from, size, replicas, null);
+        }
+    }
 
     public record CloneGuest(
             @Argument("The new guest's name.") String name,
@@ -207,7 +238,7 @@ public final class VolumeCalls {
             Call.command("volume-resize", "Grows a volume.", Resize.class, VolumeStatus.class);
     public static final Call<Settings, VolumeStatus> SET = Call.command(
             "volume-set",
-            "Requests another number of replicas, or sets the limits of a volume's clients.",
+            "Requests another number of replicas or another drive class, or sets the limits of a volume's clients.",
             Settings.class,
             VolumeStatus.class);
     public static final Call<Move, VolumeStatus> MOVE = Call.command(

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.annotation.JsonEnumDefaultValue;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import dev.lockstep.block.Units;
 import dev.lockstep.cluster.catalog.ClaimOwner;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.colo.Side;
 import dev.lockstep.nbd.NbdUri;
 import java.time.Duration;
@@ -32,6 +33,7 @@ import org.jspecify.annotations.Nullable;
 /// @param sha256 the digest of a read-only volume's content; null for a writable volume
 /// @param holder the host that has claimed it for a mount or a block device; null if there is none
 /// @param claimOwner `operator` or `orchestrator`; null without a holder
+/// @param driveClass the class of the drives for its replicas; null for any drive
 ///
 /// @hidden
 public record VolumeStatus(
@@ -55,7 +57,8 @@ public record VolumeStatus(
         @Nullable List<ClientHost> clientHosts,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String sha256,
         @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String holder,
-        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable ClaimOwner claimOwner) {
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable ClaimOwner claimOwner,
+        @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable String driveClass) {
     /// How long a command that needs an unused volume waits for its clients to go. A client's close does not wait for
     /// the server.
     public static final Duration DISCONNECT_TIMEOUT = Duration.ofSeconds(3);
@@ -79,6 +82,12 @@ public record VolumeStatus(
     public NbdUri exportWith(String suffix) {
         NbdUri plain = NbdUri.parse(export);
         return new NbdUri(plain.address(), name + suffix, plain.tls());
+    }
+
+    /// Whether it has a replica on a drive.
+    public boolean isOn(DriveRecord drive) {
+        return members.stream()
+                .anyMatch(it -> it.host().equals(drive.host()) && drive.path().equals(it.drive()));
     }
 
     /// Returns one line that describes the work on the volume.
@@ -163,7 +172,16 @@ public record VolumeStatus(
     /// @param leaving whether it is deleted once the other replicas are in sync
     /// @param copiedBytes the progress of its resync
     /// @param totalBytes the extent of its resync; 0 if none is running
-    public record Replica(String host, State state, boolean leaving, long copiedBytes, long totalBytes) {
+    /// @param drive the path of its drive; null if none is chosen yet, or its host's drives have never been changed
+    public record Replica(
+            String host,
+            State state,
+            boolean leaving,
+            long copiedBytes,
+            long totalBytes,
+
+            @JsonInclude(JsonInclude.Include.NON_NULL) @Nullable
+            String drive) {
         /// The state of a replica in one word.
         public enum State {
             IN_SYNC,

@@ -38,6 +38,14 @@ final class ClusterMetrics {
             for (JsonNode item : status.path(kind + "s")) {
                 Labels labels = cluster.add(kind, item.path("name").asText());
                 families.gauges("lockstep_cluster_" + kind, labels, item);
+                for (JsonNode drive : item.path("drives")) {
+                    families.gauges(
+                            "lockstep_cluster_drive",
+                            labels.add("drive", drive.path("path").asText())
+                                    .add("drive_id", drive.path("id").asText())
+                                    .add("class", drive.path("driveClass").asText()),
+                            drive);
+                }
                 for (JsonNode replica : item.path("members")) {
                     families.gauges(
                             "lockstep_cluster_replica",

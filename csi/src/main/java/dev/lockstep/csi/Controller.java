@@ -176,7 +176,7 @@ record Controller(MountHost host) {
                 || (!capabilities.isEmpty() && Access.obstacle(capabilities).isPresent())) {
             return Csi.CapacityResponse.getDefaultInstance();
         }
-        Inventory cluster = Volumes.read(host, NO_VOLUME);
+        Inventory cluster = Volumes.read(host, NO_VOLUME, parameters);
         return Csi.CapacityResponse.newBuilder()
                 .setAvailableCapacity(parameters.availableBytes(cluster))
                 .setMaximumVolumeSize(Csi.Int64Value.newBuilder().setValue(parameters.largestBytes(cluster)))

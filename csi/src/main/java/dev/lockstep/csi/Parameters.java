@@ -20,12 +20,13 @@ import org.jspecify.annotations.Nullable;
 /// @param replicas null for the cluster's default
 /// @param iops 0 for no limit
 /// @param bytesPerSecond 0 for no limit
-record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond) {
+/// @param driveClass empty for any drive
+record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond, String driveClass) {
     /// The sidecars of Kubernetes add keys that begin with this.
     private static final String RESERVED = "csi.storage.k8s.io/";
 
     static Parameters parse(Map<String, String> given) {
-        requireKnown(given, List.of("replicas", "iops", "bandwidth"));
+        requireKnown(given, List.of("replicas", "iops", "bandwidth", "driveClass"));
         long replicas = number(given, "replicas");
         if (given.containsKey("replicas") && (replicas < 1 || replicas > VolumeRecord.REPLICAS_MAX)) {
             throw rejection(
@@ -33,9 +34,11 @@ record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond) {
                     "the parameter replicas must be between 1 and %d".formatted(VolumeRecord.REPLICAS_MAX));
         }
         try {
-            VolumeSettings limits =
-                    VolumeSettings.DEFAULT.withLimits(number(given, "iops"), number(given, "bandwidth"));
-            return new Parameters(replicas == 0 ? null : (int) replicas, limits.iops(), limits.bytesPerSecond());
+            VolumeSettings limits = VolumeSettings.DEFAULT
+                    .withLimits(number(given, "iops"), number(given, "bandwidth"))
+                    .withDriveClass(given.getOrDefault("driveClass", "").strip().replaceFirst("^any$", ""));
+            return new Parameters(
+                    replicas == 0 ? null : (int) replicas, limits.iops(), limits.bytesPerSecond(), limits.driveClass());
         } catch (IllegalArgumentException e) {
             throw rejection(
                     Status.INVALID_ARGUMENT, String.valueOf(e.getMessage()).replace("--", "the parameter "));
@@ -75,31 +78,36 @@ record Parameters(@Nullable Integer replicas, long iops, long bytesPerSecond) {
     }
 
     boolean hasReplicasOf(Inventory.Volume volume) {
-        return replicas == null || replicas == volume.replicas();
+        return (replicas == null || replicas == volume.replicas())
+                && (driveClass.isEmpty() || driveClass.equals(volume.driveClass()));
     }
 
     /// Returns the size of the largest volume that could be created.
     long largestBytes(Inventory cluster) {
-        return capacity(cluster, (room, copies) -> copies <= room.size() ? room.get(copies - 1) : 0);
+        return capacity(cluster, Map.of(), (room, copies) -> copies <= room.size() ? room.get(copies - 1) : 0);
     }
 
     /// Returns the sum of the sizes of the volumes that could be created.
     long availableBytes(Inventory cluster) {
-        return capacity(cluster, Parameters::totalBytes);
+        return capacity(cluster, Objects.requireNonNullElse(cluster.furtherBytes(), Map.of()), Parameters::totalBytes);
     }
 
     /// A volume needs room for its writes now, and for all its replicas when the hosts that are away return.
     ///
+    /// @param further what is added to each host's room
     /// @param measure takes the hosts' room in descending order, and a number of copies
-    private long capacity(Inventory cluster, ToLongBiFunction<List<Long>, Integer> measure) {
+    private long capacity(Inventory cluster, Map<String, Long> further, ToLongBiFunction<List<Long>, Integer> measure) {
         int copies = replicasIn(cluster);
         return Math.min(
-                measure.applyAsLong(descending(cluster.roomBytes()), VolumeRecord.minimumReplicas(copies)),
-                measure.applyAsLong(descending(cluster.eventualRoomBytes()), copies));
+                measure.applyAsLong(descending(cluster.roomBytes(), further), VolumeRecord.minimumReplicas(copies)),
+                measure.applyAsLong(descending(cluster.eventualRoomBytes(), further), copies));
     }
 
-    private static List<Long> descending(Map<String, Long> room) {
-        return room.values().stream().sorted(Comparator.reverseOrder()).toList();
+    private static List<Long> descending(Map<String, Long> room, Map<String, Long> further) {
+        return room.entrySet().stream()
+                .map(it -> it.getValue() + further.getOrDefault(it.getKey(), 0L))
+                .sorted(Comparator.reverseOrder())
+                .toList();
     }
 
     /// The replicas of a volume need different hosts, so the largest hosts may not be filled.

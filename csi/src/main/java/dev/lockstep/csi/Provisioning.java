@@ -103,7 +103,7 @@ record Provisioning(MountHost host, Snapshots snapshots) {
         snapshots.deleteForClone(name);
         Csi.ContentSource source = request.getVolumeContentSource();
         Inventory cluster =
-                Volumes.read(host, source.hasVolume() ? source.getVolume().getId() : name);
+                Volumes.read(host, source.hasVolume() ? source.getVolume().getId() : name, parameters);
         long sourceBytes = source.hasSnapshot()
                 ? snapshots.require(source.getSnapshot().getId()).sizeBytes()
                 : source.hasVolume()
@@ -117,17 +117,25 @@ record Provisioning(MountHost host, Snapshots snapshots) {
         if (size > parameters.largestBytes(cluster)) {
             throw rejection(
                     Status.RESOURCE_EXHAUSTED,
-                    "too few hosts are online and have room for %d replicas of %d MiB; see `lockstep cluster status`, add space, or request fewer replicas"
-                            .formatted(replicas, Math.ceilDiv(size, 1 << 20)));
+                    "too few hosts are online and have room for %d replicas of %d MiB%s; see `lockstep cluster status`, add space, or request fewer replicas"
+                            .formatted(
+                                    replicas,
+                                    Math.ceilDiv(size, 1 << 20),
+                                    parameters.driveClass().isEmpty()
+                                            ? ""
+                                            : " on drives of the class " + parameters.driveClass()));
         }
+        // A service of an earlier release rejects the argument.
+        String driveClass = cluster.furtherBytes() == null ? null : parameters.driveClass();
         if (!request.hasVolumeContentSource()) {
-            var _ = host.call(VolumeCalls.CREATE, new VolumeCalls.Create(name, size, replicas, false));
+            var _ = host.call(
+                    VolumeCalls.CREATE, new VolumeCalls.Create(name, size, replicas, false, null, null, driveClass));
             return;
         }
         String from = source.hasSnapshot()
                 ? source.getSnapshot().getId()
                 : snapshots.takeForClone(source.getVolume().getId(), name);
-        var _ = host.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume(name, from, size, replicas));
+        var _ = host.call(VolumeCalls.CLONE, new VolumeCalls.CloneVolume(name, from, size, replicas, driveClass));
     }
 
     Csi.Empty delete(Csi.Id request) throws IOException, InterruptedException {

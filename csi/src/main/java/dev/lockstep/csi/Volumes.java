@@ -26,7 +26,14 @@ final class Volumes {
     private Volumes() {}
 
     static Inventory read(MountHost host, String prefix) throws IOException, InterruptedException {
-        return host.call(Inventory.READ, new Inventory.Query(prefix));
+        return host.call(Inventory.READ, new Inventory.Query(prefix, null));
+    }
+
+    /// Reads the inventory with the room that volumes of a storage class can use.
+    static Inventory read(MountHost host, String prefix, Parameters parameters)
+            throws IOException, InterruptedException {
+        String driveClass = parameters.driveClass();
+        return host.call(Inventory.READ, new Inventory.Query(prefix, driveClass.isEmpty() ? null : driveClass));
     }
 
     static Optional<Inventory.Volume> find(MountHost host, String id) throws IOException, InterruptedException {

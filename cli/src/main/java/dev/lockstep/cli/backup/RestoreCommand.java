@@ -4,6 +4,7 @@ import dev.lockstep.backup.Manifest;
 import dev.lockstep.backup.Repository;
 import dev.lockstep.backup.Restorer;
 import dev.lockstep.cli.common.ClusterOption;
+import dev.lockstep.cli.common.DriveClassConverter;
 import dev.lockstep.cli.common.Failure;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
@@ -81,6 +82,14 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
     @Mixin
     private OriginOption origin = new OriginOption();
 
+    @Option(
+            names = "--class",
+            paramLabel = "CLASS",
+            converter = DriveClassConverter.class,
+            description =
+                    "Store new volumes on drives of this class, or on any. Default: the class in the backup, if enough hosts have it.")
+    private @Nullable String driveClass;
+
     @Option(names = "--no-start", description = "Leave the restored guest stopped.")
     private boolean noStart;
 
@@ -93,6 +102,9 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
             throw new UsageError("pass one of TARGET, --volume and --guest");
         }
 
+        if (target != null && driveClass != null) {
+            throw new UsageError("--class needs --volume or --guest");
+        }
         if (target == null && format != null) {
             throw new UsageError("--target-format needs a TARGET");
         }
@@ -139,6 +151,7 @@ final class RestoreCommand extends RepositoryCommand.WithKey {
                     repository.manifest(), Integer.toString(match.backup().id()), null);
             ClusterRestore restore = new ClusterRestore(
                     client, Network.of(PairTls.NONE), repository, backup, force, System.err::println);
+            restore.setDriveClass(driveClass);
             List<Manifest.Disk> disks = guest == null ? List.of(BackupList.disk(backup, match.disk())) : backup.disks();
             if (guest == null) {
                 restore.volume(disks.getFirst(), subject.name());

@@ -41,6 +41,7 @@ import picocli.CommandLine.Parameters;
             InviteCommand.class,
             ClusterCommand.Status.class,
             EventsCommand.class,
+            DriveCommand.class,
             ClusterCommand.Drain.class,
             ClusterCommand.Resume.class,
             ClusterCommand.Remove.class,
@@ -66,7 +67,7 @@ public final class ClusterCommand implements Callable<Integer> {
     @Override
     public Integer call() {
         throw new UsageError(
-                "a command is required: init, join, invite, status, events, drain, resume, remove, shutdown, add-etcd, rotate-key, set, recover or serve");
+                "a command is required: init, join, invite, status, events, drive, drain, resume, remove, shutdown, add-etcd, rotate-key, set, recover or serve");
     }
 
     @Command(

@@ -4,6 +4,7 @@ import static dev.lockstep.block.Units.SECTOR_BYTES;
 
 import dev.lockstep.block.graph.Gate;
 import dev.lockstep.cli.common.Converters;
+import dev.lockstep.cli.common.DriveClassConverter;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.VolumeCalls;
@@ -65,6 +66,14 @@ final class CreateCommand extends VolumeCommand.Named {
                     "The format of --from. Default: detected. Always pass it for a raw disk that a guest has written.")
     private @Nullable String format;
 
+    @Option(
+            names = "--class",
+            paramLabel = "CLASS",
+            converter = DriveClassConverter.class,
+            description =
+                    "Store the replicas only on drives of this class, such as ssd. Default: any; for a snapshot, as its volume.")
+    private @Nullable String driveClass;
+
     @Override
     void run(ClusterClient client) throws IOException, InterruptedException {
         int count = replicas == null ? 0 : VolumeCommand.checkReplicas(replicas);
@@ -72,7 +81,11 @@ final class CreateCommand extends VolumeCommand.Named {
             var _ = client.call(
                     VolumeCalls.CLONE,
                     new VolumeCalls.CloneVolume(
-                            name, from, size == null ? null : size.count(), count == 0 ? null : (long) count));
+                            name,
+                            from,
+                            size == null ? null : size.count(),
+                            count == 0 ? null : (long) count,
+                            driveClass));
             print(client.volume(name));
         } else if (from != null) {
             String path = from;
@@ -86,7 +99,7 @@ final class CreateCommand extends VolumeCommand.Named {
                                     .formatted(Names.quote(name), from, needed));
                 }
                 SpaceEstimate space = new SpaceEstimate();
-                space.add(name, source, bytes, count);
+                space.add(name, source, bytes, count, driveClass);
                 var _ = space.check(client, false, this::printProgress);
                 print(client.create(
                         space.demand(name), null, export -> ImageCopy.run(source, path, export, this::printProgress)));
@@ -96,7 +109,7 @@ final class CreateCommand extends VolumeCommand.Named {
         } else if (size == null) {
             throw new UsageError("pass SIZE or --from IMAGE");
         } else {
-            print(client.create(name, size.count(), count));
+            print(client.create(new VolumeCalls.Demand(name, 0, size.count(), count, driveClass)));
         }
     }
 

@@ -1,5 +1,6 @@
 package dev.lockstep.cli.cluster;
 
+import dev.lockstep.cli.common.DriveClassConverter;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.guest.GuestCalls;
 import dev.lockstep.cluster.importer.GuestImport;
@@ -33,9 +34,16 @@ final class GuestImportCommand extends GuestCommand.Add {
                     "Attach the disks as vhost-user-blk devices instead of over NBD, from the guest's next start.")
     private boolean vhostUser;
 
+    @Option(
+            names = "--class",
+            paramLabel = "CLASS",
+            converter = DriveClassConverter.class,
+            description = "Store its disks and firmware state only on drives of this class. Default: any.")
+    private @Nullable String driveClass;
+
     @Override
     GuestCalls.Added add(ClusterClient client, GuestCalls.Add request) throws IOException, InterruptedException {
         int count = replicas == null ? 0 : VolumeCommand.checkReplicas(replicas);
-        return GuestImport.run(client, request, count, vhostUser, this::printProgress);
+        return GuestImport.run(client, request, count, driveClass, vhostUser, this::printProgress);
     }
 }

@@ -5,6 +5,7 @@ import dev.lockstep.block.Units;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.AnswerTable;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.DriveStatus;
 import dev.lockstep.cluster.IoRates;
 import dev.lockstep.cluster.Problem;
 import dev.lockstep.cluster.VolumeCopies;
@@ -41,10 +42,18 @@ public final class StatusText {
         List<GuestStatus> guests = cluster.guests().stream()
                 .sorted(Comparator.comparing(guest -> guest.notes().isEmpty()))
                 .toList();
+        // The table of the hosts describes single drives without a class.
+        boolean hasDrives = cluster.hosts().stream().anyMatch(it -> it.drives().size() > 1)
+                || cluster.drives().stream().anyMatch(it -> !it.driveClass().isEmpty());
+        List<DriveStatus> drives = cluster.drives().stream()
+                .filter(_ -> hasDrives)
+                .sorted(Comparator.comparing(it -> it.fault() == null))
+                .toList();
         return Stream.of(
                         totals(cluster),
                         hosts(cluster.hosts()),
                         absences(cluster.hosts()),
+                        first(drives, StatusText::drives, "cluster drive"),
                         first(guests, StatusText::guests, "guest"),
                         first(unsettled, StatusText::volumes, "volume"),
                         problems(cluster))
@@ -150,6 +159,24 @@ public final class StatusText {
                         .put("VERSION", version(host)));
     }
 
+    /// Returns a table with one row for each drive; empty if there are none.
+    static String drives(List<DriveStatus> drives) {
+        return table(
+                drives,
+                drive -> Json.object()
+                        .put("DRIVE", drive.path())
+                        .put("HOST", drive.host())
+                        .put("CLASS", drive.driveClass().isEmpty() ? NONE : drive.driveClass())
+                        .put(
+                                "STATE",
+                                Objects.toString(drive.state(), "unknown") + (drive.removing() ? ", removing" : ""))
+                        .put("SIZE", drive.totalBytes() == 0 ? NONE : Sizes.human(drive.totalBytes()))
+                        .put("FREE", drive.totalBytes() == 0 ? NONE : Sizes.human(drive.freeBytes()))
+                        .put("PROVISIONED", Sizes.human(drive.provisionedBytes()))
+                        .put("REPLICAS", drive.replicas())
+                        .put("ID", drive.id()));
+    }
+
     /// Returns a line for each host that is down. Replicas that cannot be rebuilt are among the problems.
     private static String absences(List<ClusterStatus.HostStatus> hosts) {
         return hosts.stream()
@@ -220,6 +247,10 @@ public final class StatusText {
     /// Returns the details of one volume.
     static String of(VolumeStatus volume) {
         List<String> lines = new ArrayList<>(List.of(volumes(List.of(volume)), "", "URI: " + volume.export()));
+        Optional.ofNullable(volume.driveClass()).ifPresent(it -> lines.add("Drive class: " + it));
+        volume.members().stream()
+                .filter(it -> it.drive() != null)
+                .forEach(it -> lines.add("Drive on %s: %s".formatted(it.host(), it.drive())));
         Optional.ofNullable(volume.claimOwner()).ifPresent(it -> lines.add("Claimed by: " + it));
         Optional.ofNullable(volume.sha256()).ifPresent(it -> lines.add("Read-only, with the SHA-256 " + it));
         // The service of an earlier release reports no scrub.

@@ -3,6 +3,7 @@ package dev.lockstep.cli.cluster;
 import dev.lockstep.block.text.Sizes;
 import dev.lockstep.cli.common.Converters;
 import dev.lockstep.cli.common.Converters.Bytes;
+import dev.lockstep.cli.common.DriveClassConverter;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
@@ -139,7 +140,7 @@ public final class VolumeCommand implements Callable<Integer> {
     @Command(
             name = "set",
             description = {
-                "Change the number of a volume's replicas, or limit its clients.",
+                "Change the number or the drive class of a volume's replicas, or limit its clients.",
                 "",
                 "Each host applies the limits to all its clients of the volume together. Requests above a limit wait."
             },
@@ -165,13 +166,20 @@ public final class VolumeCommand implements Callable<Integer> {
                 description = "The most bytes read and written per second, at least 1M; 0 removes the limit.")
         private @Nullable Bytes bandwidth;
 
+        @Option(
+                names = "--class",
+                paramLabel = "CLASS",
+                converter = DriveClassConverter.class,
+                description = "Move the replicas to drives of this class; any removes the restriction.")
+        private @Nullable String driveClass;
+
         @Mixin
         private WaitOption wait = new WaitOption();
 
         @Override
         void run(ClusterClient client) throws IOException, InterruptedException {
-            if (replicas == null && iops == null && bandwidth == null) {
-                throw new UsageError("pass --replicas, --iops or --bandwidth");
+            if (replicas == null && iops == null && bandwidth == null && driveClass == null) {
+                throw new UsageError("pass --replicas, --class, --iops or --bandwidth");
             }
             var _ = client.call(
                     VolumeCalls.SET,
@@ -179,8 +187,9 @@ public final class VolumeCommand implements Callable<Integer> {
                             name,
                             replicas == null ? null : (long) checkReplicas(replicas),
                             iops,
-                            bandwidth == null ? null : bandwidth.count()));
-            printVolume(client, name, replicas != null && wait.waits());
+                            bandwidth == null ? null : bandwidth.count(),
+                            driveClass));
+            printVolume(client, name, (replicas != null || driveClass != null) && wait.waits());
         }
     }
 

@@ -22,7 +22,7 @@ public enum Action {
     ADD_HOST,
     /// Repair the network between the `host` and the others.
     REPAIR_LINKS,
-    /// Make the pool of the `host` usable.
+    /// Make the pool of the `host` usable, or its drive with the ID `item`.
     REPAIR_POOL,
     /// Replace the drive of the pool of the `host`.
     REPLACE_DRIVE,
@@ -62,6 +62,12 @@ public enum Action {
     RECOVER_CLUSTER("cluster recover"),
     REMOVE_HOST("cluster remove {host}"),
     RESUME_HOST("cluster resume {host}"),
+
+    /// On the `host`, with the class of the `volume`.
+    ADD_DRIVE("cluster drive add"),
+
+    REMOVE_DRIVE("cluster drive remove {item} --host {host}"),
+    KEEP_DRIVE("cluster drive remove {item} --host {host} --cancel"),
     /// On another host; then run the command that it prints on the `host`, or on the host that reports.
     REJOIN_HOST("cluster invite"),
     ROTATE_KEY("cluster rotate-key"),

@@ -76,6 +76,11 @@ public final class ClusterRestore {
         writer = new RestoreWriter(network, repository, settings);
     }
 
+    /// Chooses the drive class of new volumes: empty for any drive, or null for the class in the backup.
+    public void setDriveClass(@Nullable String driveClass) {
+        writer.setDriveClass(driveClass);
+    }
+
     /// Restores one disk of the backup as a volume.
     public void volume(Manifest.Disk disk, String name) throws IOException, InterruptedException {
         RestorePart part = plan(disk, name, null);

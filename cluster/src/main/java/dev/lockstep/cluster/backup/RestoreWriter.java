@@ -19,6 +19,7 @@ import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.procedure.SpaceEstimate;
 import dev.lockstep.cluster.snapshot.Snapshot;
 import dev.lockstep.cluster.snapshot.SnapshotCalls;
@@ -34,6 +35,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Plans the space of a restore, and writes its volumes. Not thread-safe.
 final class RestoreWriter {
@@ -54,6 +56,7 @@ final class RestoreWriter {
     private final Map<String, Delta> deltas = new HashMap<>();
     private final String snapshotName =
             Snapshot.RESTORE_PREFIX + Names.randomId().substring(0, 8);
+    private @Nullable String chosenClass;
     private boolean hasOverwritten;
     private List<String> guestVolumes = List.of();
 
@@ -74,7 +77,13 @@ final class RestoreWriter {
             for (RestorePart part : parts) {
                 Gate source = open(part.disk(), resources);
                 if (part.existing() == null) {
-                    space.add(part.volume(), source, part.sizeBytes(), replicas(part));
+                    space.add(part.volume(), source, part.sizeBytes(), replicas(part), driveClass(part));
+                } else if (chosenClass != null
+                        && !chosenClass.equals(
+                                Objects.requireNonNullElse(part.existing().driveClass(), ""))) {
+                    throw new IOException(
+                            "--class applies to new volumes, and %s exists. Omit it, and use `lockstep volume set --class`"
+                                    .formatted(part.volume()));
                 } else {
                     space.add(new Demand(part.volume(), compare(part, source), 0, 0));
                 }
@@ -88,7 +97,8 @@ final class RestoreWriter {
         for (RestorePart part : parts) {
             String name = part.volume();
             int replicas = plan.map(it -> it.replicas().get(name)).orElse(Math.clamp(available, 1, replicas(part)));
-            placed.put(name, new Demand(name, space.demand(name).data(), part.sizeBytes(), replicas));
+            Demand checked = space.demand(name);
+            placed.put(name, new Demand(name, checked.data(), part.sizeBytes(), replicas, checked.driveClass()));
         }
     }
 
@@ -124,6 +134,37 @@ final class RestoreWriter {
     private BlockDevice connect(RestorePart part) throws IOException {
         return network.open(
                 RemoteOptions.of(Objects.requireNonNull(part.existing()).exportWith(ClientServer.RESERVED)));
+    }
+
+    void setDriveClass(@Nullable String driveClass) {
+        chosenClass = driveClass;
+    }
+
+    /// A cluster that lacks the saved class must still be able to restore the data. Guests share their ISO images.
+    private String driveClass(RestorePart part) throws IOException {
+        String disk = part.disk().name();
+        String wanted = Objects.requireNonNullElse(
+                chosenClass,
+                settings.contents()
+                        .settings()
+                        .getOrDefault(disk, VolumeSettings.DEFAULT)
+                        .driveClass());
+        if (wanted.isEmpty() || settings.contents().media().containsKey(disk)) {
+            return "";
+        }
+        long hosts = settings.cluster().storageHosts().stream()
+                .filter(host -> host.drives().stream()
+                        .anyMatch(it -> !it.removing() && it.driveClass().equals(wanted)))
+                .count();
+        if (hosts >= replicas(part)) {
+            return wanted;
+        }
+        String lack = "fewer than %d hosts have a drive of the class %s".formatted(replicas(part), wanted);
+        if (chosenClass != null) {
+            throw new IOException(lack + ". Add drives, or choose a class from `lockstep cluster drive list`");
+        }
+        progress.accept("warning: %s may use any drive, because %s".formatted(part.volume(), lack));
+        return "";
     }
 
     private int savedReplicas(RestorePart part) {

@@ -56,6 +56,11 @@ public final class CatalogEdit {
         return delete(Catalog.VOLUMES + volume.name()).putTombstone(volume.withHosts(List.of()));
     }
 
+    /// Deletes a volume together with its settings.
+    public CatalogEdit delete(Catalog catalog, VolumeRecord volume) {
+        return VolumeSettings.DEFAULT.addTo(delete(volume), catalog, volume);
+    }
+
     /// Writes the tombstone of a deleted volume, or deletes it if no host has a replica left.
     public CatalogEdit putTombstone(VolumeRecord volume) {
         String key = Catalog.TOMBSTONES + volume.id();

@@ -26,7 +26,7 @@ public final class CommandEvents {
         abandon apartFrom bandwidth count discardLocal force from full guest hosts interval iops keep keepDaily keepHourly keepLast
         keepMonthly keepWeekly kind prefer quiesce rebalance rebalanceAfter rebuildRate repair replace replaceAfter
         replicas restartAfter scrubInterval scrubRate size snapshots space start startDelay startOrder to volume
-        zeroLost""".split("\\s"));
+        zeroLost cancel drive driveClass host path""".split("\\s"));
 
     /// The most volumes that one event names.
     private static final int NAMES_MAX = 64;
@@ -79,7 +79,8 @@ public final class CommandEvents {
                 .map(JsonNode::asText)
                 .limit(NAMES_MAX)
                 .toList();
-        List<String> words = new ArrayList<>(List.of(command.replaceFirst("-", " ")));
+        List<String> words =
+                new ArrayList<>(List.of(command.replaceFirst("-", " ").replace("drive-", "drive ")));
         words.addAll(names);
         JsonNode target = given.has("schedule") ? given.path("schedule") : given;
         target.propertyStream()
@@ -93,6 +94,9 @@ public final class CommandEvents {
             event = command.startsWith("cluster-")
                     ? event.onHost(subject)
                     : ofGuest ? event.onGuest(subject) : event.onVolume(subject);
+        }
+        if (given.path("host").isTextual()) {
+            event = event.onHost(given.path("host").asText());
         }
         if (target.path("volume").isTextual()) {
             event = event.onVolume(target.path("volume").asText());

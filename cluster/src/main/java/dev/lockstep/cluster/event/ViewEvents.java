@@ -1,6 +1,7 @@
 package dev.lockstep.cluster.event;
 
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.colo.machine.Member;
@@ -59,6 +60,9 @@ public final class ViewEvents {
         if (hadFault != (next.poolFault() != null)) {
             messages.accept(hadFault ? "the pool of %s works again".formatted(host) : host + ": " + next.poolFault());
         }
+        if (last != null && Math.max(last.drives().size(), next.drives().size()) > 1) {
+            addDrives(host, last, next, messages);
+        }
         Set<String> known = last == null ? Set.of() : last.links().unreachable();
         Set<String> unreachable = next.links().unreachable();
         unreachable.stream()
@@ -67,6 +71,21 @@ public final class ViewEvents {
         known.stream()
                 .filter(it -> !unreachable.contains(it) && after.isOnline(it))
                 .forEach(it -> messages.accept("%s reaches %s again".formatted(host, it)));
+    }
+
+    private static void addDrives(String host, Presence last, Presence next, Consumer<String> messages) {
+        last.drives().forEach((id, before) -> {
+            DriveReport after = next.drives().get(id);
+            if (after == null || after.state() != before.state()) {
+                messages.accept("the drive %s of %s %s"
+                        .formatted(
+                                before.path(),
+                                host,
+                                after == null
+                                        ? "was removed"
+                                        : "changed from %s to %s".formatted(before.state(), after.state())));
+            }
+        });
     }
 
     private static void addMembers(Membership last, Membership next, Consumer<ClusterEvent> events) {

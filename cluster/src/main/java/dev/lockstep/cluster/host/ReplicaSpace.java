@@ -117,21 +117,25 @@ public final class ReplicaSpace {
         return local.peers().gather(hosts, USAGE, new Query("", ""));
     }
 
-    /// Describes a host's pool if it is full or nearly full.
-    public static Optional<Note> hostNote(String host, HostReport report) {
-        Pool.Space space = space(report);
+    /// Describes a host's pool or drive if it is full or nearly full.
+    ///
+    /// @param drive the drive's path; empty for the pool
+    public static Optional<Note> hostNote(String host, String drive, Pool.Space space) {
         if (space.totalBytes() == 0 || (space.copyBytes() > 0 && space.freeBytes() >= space.totalBytes() / 20)) {
             return Optional.empty();
         }
+        String noun = drive.isEmpty() ? "pool" : "drive";
         return Optional.of(addSpace(host)
-                .note("host %s has less than %d %% of its pool free: %s; %s"
+                .note("host %s has less than %d %% of its %s free: the %s is %s; %s"
                         .formatted(
                                 host,
                                 Math.max(5, 100 * space.freeBytes() / space.totalBytes() + 1),
+                                (noun + " " + drive).strip(),
+                                noun,
                                 space.isFull()
-                                        ? "the pool is full, apart from a reserve of at most %d MiB"
+                                        ? "full, apart from a reserve of at most %d MiB"
                                                 .formatted(Math.ceilDiv(space.reserveBytes(), 1 << 20))
-                                        : "the pool is nearly full",
+                                        : "nearly full",
                                 REMEDY)));
     }
 

@@ -41,6 +41,7 @@ import java.util.TreeSet;
 import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
 
 /// Moves one domain's state into volumes. One thread runs it once.
 ///
@@ -56,6 +57,7 @@ public final class GuestImport {
     private final ClusterClient client;
     private final Virsh virsh;
     private final int replicas;
+    private final @Nullable String driveClass;
     private final Consumer<String> progress;
 
     /// The volumes that this import has created and that are not in use yet, each as `NAME:ID`.
@@ -72,10 +74,12 @@ public final class GuestImport {
 
     private String prefix = "";
 
-    private GuestImport(ClusterClient client, Virsh virsh, int replicas, Consumer<String> progress) {
+    private GuestImport(
+            ClusterClient client, Virsh virsh, int replicas, @Nullable String driveClass, Consumer<String> progress) {
         this.client = client;
         this.virsh = virsh;
         this.replicas = replicas;
+        this.driveClass = driveClass;
         this.progress = progress;
     }
 
@@ -83,8 +87,14 @@ public final class GuestImport {
     ///
     /// @param request the arguments of `guest-add`, whose `xml` and `start` are ignored
     /// @param replicas the number of copies of each new volume; 0 for the default
+    /// @param driveClass that of the new volumes, apart from ISO images, which guests share; null for any drive
     public static Added run(
-            ClusterClient client, Add request, int replicas, boolean vhostUser, Consumer<String> progress)
+            ClusterClient client,
+            Add request,
+            int replicas,
+            @Nullable String driveClass,
+            boolean vhostUser,
+            Consumer<String> progress)
             throws IOException, InterruptedException {
         Importable domain = client.call(
                 GuestCalls.IMPORT_CHECK, new ImportCheck(request.name(), request.restartAfter(), vhostUser));
@@ -94,7 +104,7 @@ public final class GuestImport {
             if (file.tryLock() == null) {
                 throw new IOException("another import of it is running");
             }
-            return new GuestImport(client, virsh, replicas, progress).runLocked(request, vhostUser);
+            return new GuestImport(client, virsh, replicas, driveClass, progress).runLocked(request, vhostUser);
         } catch (IOException e) {
             throw new IOException(
                     "cannot import the guest %s: %s".formatted(Names.quote(request.name()), e.getMessage()), e);
@@ -113,7 +123,7 @@ public final class GuestImport {
                     "the definition of %s is unchanged: %s".formatted(Names.quote(name), e.getMessage()), e);
         }
         try {
-            return run(client, new Add(name, null, null, false, timeoutSeconds), 0, false, progress);
+            return run(client, new Add(name, null, null, false, timeoutSeconds), 0, null, false, progress);
         } catch (IOException e) {
             throw new IOException(
                     "%s. This host's libvirt has the change, but it may not be replicated; remove the cause, and run `lockstep guest edit` again"
@@ -203,8 +213,8 @@ public final class GuestImport {
         }
         if (next.tpmVersion().isPresent() && next.tpmVolume().isEmpty()) {
             // The service fills it.
-            next.setTpmVolume(note(
-                    createVolume(new Demand(freeName("tpm"), 0, FirmwareVolumes.TPM_VOLUME_BYTES, replicas), _ -> {})));
+            next.setTpmVolume(note(createVolume(
+                    new Demand(freeName("tpm"), 0, FirmwareVolumes.TPM_VOLUME_BYTES, replicas, driveClass), _ -> {})));
         }
         if (vhostUser) {
             next.useVhostUser();
@@ -221,7 +231,7 @@ public final class GuestImport {
             String info = virsh.run("domblkinfo", disk.target());
             long bytes = Virsh.number(info, "Capacity");
             long data = disk.discards() ? Math.min(bytes, Virsh.number(info, "Allocation")) : bytes;
-            space.add(new Demand(freeName(disk.target()), data, bytes, replicas));
+            space.add(new Demand(freeName(disk.target()), data, bytes, replicas, driveClass));
         }
         for (Map.Entry<String, OpenImage> image : images.entrySet()) {
             Gate source = image.getValue().connect(true);
@@ -229,7 +239,8 @@ public final class GuestImport {
                     freeName(image.getKey()),
                     source,
                     Math.ceilDiv(source.size(), SECTOR_BYTES) * SECTOR_BYTES,
-                    replicas);
+                    replicas,
+                    driveClass);
         }
         try {
             var _ = space.check(client, false, progress);
@@ -299,7 +310,7 @@ public final class GuestImport {
                 nvram.moveTo(create(
                         "nvram",
                         image.connect(true),
-                        new Demand(freeName("nvram"), Files.size(copy), Files.size(copy), replicas)));
+                        new Demand(freeName("nvram"), Files.size(copy), Files.size(copy), replicas, driveClass)));
             }
         } finally {
             Files.delete(copy);

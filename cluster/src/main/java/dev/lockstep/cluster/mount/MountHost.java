@@ -53,7 +53,7 @@ public record MountHost(String name, Path export, Task.Work<ClusterClient> servi
             return;
         }
         try (client) {
-            Inventory _ = client.call(Inventory.READ, new Inventory.Query(volume));
+            Inventory _ = client.call(Inventory.READ, new Inventory.Query(volume, null));
         } catch (IOException e) {
             throw new IOException(
                     "the cluster cannot record its release (%s); repeat the command when the cluster is available, or pass --force"

@@ -56,6 +56,7 @@ public final class Locality {
                 && volume.surplus().isEmpty()
                 && volume.hosts().size() == volume.replicas()
                 && view.differingBytes(volume) == 0
+                && volume.hosts().stream().noneMatch(it -> Placement.isMisplaced(view.catalog(), it, volume))
                 && view.membership(volume).orElseThrow().inSync().containsAll(volume.hosts())
                 && volume.hosts().stream()
                         .allMatch(it -> view.isWorking(it, volume) && view.mode(it) == HostRecord.Mode.ACTIVE);

@@ -1,25 +1,32 @@
 package dev.lockstep.cluster.plan;
 
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveReport;
+import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
-import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RepairRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.colo.machine.Membership;
+import java.io.IOException;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.function.BiFunction;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
+import java.util.stream.LongStream;
 import java.util.stream.Stream;
 
-/// Chooses hosts for replicas by zone and free space. It counts its own choices, so it serves one edit of the catalog.
-/// Not thread-safe.
+/// Chooses hosts for replicas by zone, drive class and free space. It counts its own choices, so it serves one edit of
+/// the catalog. Not thread-safe.
 ///
 /// @hidden
 public final class Placement {
@@ -36,6 +43,9 @@ public final class Placement {
     private final Reachability links;
     private final Map<String, Long> provisionedBytes = new HashMap<>();
 
+    /// The drive classes that the catalog does not have yet, by the ID of their volume.
+    private final Map<String, String> assumedClasses = new HashMap<>();
+
     private BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom = (_, _) -> Optional.empty();
 
     public Placement(ClusterView view) {
@@ -50,6 +60,50 @@ public final class Placement {
     /// Sets a further obstacle: why a host's pool cannot take the data of a volume.
     public void avoid(BiFunction<String, VolumeRecord, Optional<String>> obstacle) {
         lackOfRoom = obstacle;
+    }
+
+    /// Places a volume as if it had a drive class, and rejects a class that too few hosts have.
+    ///
+    /// @param driveClass empty for any drive
+    public void assumeClass(VolumeRecord volume, String driveClass) throws IOException {
+        assumedClasses.put(volume.id(), driveClass);
+        if (driveClass.isEmpty()) {
+            return;
+        }
+        Feature.DRIVES.require(view);
+        long hosts = view.catalog().storageHosts().stream()
+                .filter(it -> !drives(it.name(), driveClass).isEmpty())
+                .count();
+        if (hosts < volume.replicas()) {
+            throw new IOException(
+                    "drives of the class %s are on %d of the hosts, and the replicas need %d; see `lockstep cluster drive list`, and add drives, %s"
+                            .formatted(
+                                    Names.quote(driveClass),
+                                    hosts,
+                                    volume.replicas(),
+                                    hosts == 0 ? "or choose another class" : "or pass a lower --replicas"));
+        }
+    }
+
+    private String classOf(VolumeRecord volume) {
+        return assumedClasses.getOrDefault(
+                volume.id(), VolumeSettings.of(view.catalog(), volume).driveClass());
+    }
+
+    /// Returns the drives of a host that accept a replica of a volume.
+    List<DriveRecord> drives(String host, VolumeRecord volume) {
+        return drives(host, classOf(volume));
+    }
+
+    private List<DriveRecord> drives(String host, String driveClass) {
+        return DriveRecord.of(view.catalog(), host).stream()
+                .filter(it -> it.accepts(driveClass))
+                .toList();
+    }
+
+    /// Whether a replica of a volume has yet to leave its drive, or is changing its drive.
+    public static boolean isMisplaced(Catalog catalog, String host, VolumeRecord volume) {
+        return ReplicaDrive.mustLeave(catalog, host, volume) || ReplicaDrive.isMoving(catalog, host, volume);
     }
 
     /// Returns the sum of the sizes of a host's replicas.
@@ -80,52 +134,98 @@ public final class Placement {
         if (!sources.isEmpty() && links.cutFrom(host.name()).containsAll(sources)) {
             return Optional.of("%s has no link to %s".formatted(host.name(), String.join(" or ", sources)));
         }
-        return lackOfSpace(host, volume.involves(host.name()) ? 0 : volume.sizeBytes())
+        String driveClass = classOf(volume);
+        List<DriveRecord> drives = drives(host.name(), driveClass);
+        if (drives.stream().allMatch(it -> freeBytes(it).isEmpty())) {
+            return Optional.of("%s has no usable drive%s"
+                    .formatted(host.name(), driveClass.isEmpty() ? "" : " of the class " + driveClass));
+        }
+        return lackOfSpace(host, drives, volume.involves(host.name()) ? 0 : volume.sizeBytes())
                 .or(() -> lackOfRoom.apply(host.name(), volume));
     }
 
-    /// Returns why a host cannot provision more bytes, as a clause that begins with its name.
-    public Optional<String> lackOfSpace(HostRecord host, long bytes) {
+    /// Returns why a host's replica cannot grow by some bytes on its drive, as a clause that names the host.
+    public Optional<String> lackOfSpace(HostRecord host, VolumeRecord volume, long bytes) {
+        return lackOfSpace(
+                host,
+                ReplicaDrive.of(view.catalog(), host.name(), volume)
+                        .map(List::of)
+                        .orElseGet(() -> drives(host.name(), volume)),
+                bytes);
+    }
+
+    private Optional<String> lackOfSpace(HostRecord host, List<DriveRecord> drives, long bytes) {
         long unprovisioned = host.capacityBytes() - provisionedBytes(host.name());
         if (host.capacityBytes() > 0 && bytes > unprovisioned) {
             return Optional.of(
                     "%s has only %d MiB of its capacity left".formatted(host.name(), Math.max(0, unprovisioned) >> 20));
         }
         long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : bytes);
-        return Optional.ofNullable(view.online().get(host.name()))
-                .filter(presence -> presence.freeBytes() < needed)
-                .map(presence -> presence.freeBytes() == 0
-                        ? "the pool of %s is full or nearly full".formatted(host.name())
-                        : "%s has only %d MiB free in its pool".formatted(host.name(), presence.freeBytes() >> 20));
+        return drives.stream()
+                .filter(it -> freeBytes(it).isPresent())
+                .max(Comparator.comparingLong(it -> freeBytes(it).orElseThrow()))
+                .flatMap(drive -> freeBytes(drive).filter(free -> free < needed).map(free -> {
+                    String place = drive.path().isEmpty() ? "pool" : "drive " + drive.path();
+                    return free == 0
+                            ? "the %s of %s is full or nearly full".formatted(place, host.name())
+                            : "%s has only %d MiB free in its %s".formatted(host.name(), free >> 20, place);
+                }));
     }
 
     /// Returns the size of the largest replica of a new volume that a host could receive now.
-    public long roomBytes(HostRecord host) {
-        return host.mode() == HostRecord.Mode.ACTIVE && freeBytes(host).isPresent() && !links.isIsolated(host.name())
-                ? eventualRoomBytes(host)
+    public long roomBytes(HostRecord host, String driveClass) {
+        return host.mode() == HostRecord.Mode.ACTIVE && !links.isIsolated(host.name())
+                ? room(host, freeBytes(host, driveClass, 0).max().orElse(0))
                 : 0;
     }
 
+    /// Returns how much a host could receive now on its other drives, beyond [#roomBytes].
+    public long furtherBytes(HostRecord host, String driveClass) {
+        long largest = roomBytes(host, driveClass);
+        return largest == 0 ? 0 : room(host, freeBytes(host, driveClass, 0).sum()) - largest;
+    }
+
     /// Returns the size of the largest replica that a host may be able to receive once it is online and active.
-    public long eventualRoomBytes(HostRecord host) {
-        long free = freeBytes(host).orElse(UNKNOWN_FREE_BYTES);
+    public long eventualRoomBytes(HostRecord host, String driveClass) {
+        return room(host, freeBytes(host, driveClass, UNKNOWN_FREE_BYTES).max().orElse(0));
+    }
+
+    private long room(HostRecord host, long free) {
         if (free < FREE_BYTES_MIN) {
             return 0;
         }
         return host.capacityBytes() > 0 ? Math.max(0, host.capacityBytes() - provisionedBytes(host.name())) : free;
     }
 
-    private Optional<Long> freeBytes(HostRecord host) {
-        return Optional.ofNullable(view.online().get(host.name()))
+    private LongStream freeBytes(HostRecord host, String driveClass, long ifUnusable) {
+        return drives(host.name(), driveClass).stream()
+                .mapToLong(it -> freeBytes(it).orElse(ifUnusable));
+    }
+
+    /// Returns empty unless the drive works. A host of an earlier release publishes only the space of its pool.
+    private Optional<Long> freeBytes(DriveRecord drive) {
+        return Optional.ofNullable(view.online().get(drive.host()))
                 .filter(it -> it.poolFault() == null)
-                .map(Presence::freeBytes);
+                .flatMap(host -> host.drives().isEmpty()
+                        ? Optional.of(host.freeBytes())
+                        : Optional.ofNullable(host.drives().get(drive.id()))
+                                .filter(it -> it.state().isUsable())
+                                .map(DriveReport::freeBytes));
+    }
+
+    /// Whether a host's replica is on a drive of the volume's class, or would fit on one.
+    private boolean canKeep(HostRecord host, VolumeRecord volume) {
+        long needed = Math.max(FREE_BYTES_MIN, host.capacityBytes() > 0 ? 0 : volume.sizeBytes());
+        return ReplicaDrive.of(view.catalog(), host.name(), volume).stream().allMatch(it -> it.accepts(classOf(volume)))
+                || freeBytes(host, classOf(volume), UNKNOWN_FREE_BYTES).anyMatch(free -> free >= needed);
     }
 
     /// Whether the cluster has hosts for all replicas of a volume, if those that are away or drained return.
     public boolean canComplete(VolumeRecord volume) {
         return view.catalog().presentHosts().stream()
                         .filter(it -> volume.hosts().contains(it.name())
-                                || (eventualRoomBytes(it) >= volume.sizeBytes()
+                                ? canKeep(it, volume)
+                                : (eventualRoomBytes(it, classOf(volume)) >= volume.sizeBytes()
                                         && lackOfRoom.apply(it.name(), volume).isEmpty()))
                         .count()
                 >= volume.replicas();
@@ -162,7 +262,7 @@ public final class Placement {
                         // A surplus replica needs only a partial resync.
                         .thenComparing(host -> !volume.involves(host.name()))
                         .thenComparing(host -> !Locality.wantsReplica(view, host.name(), volume))
-                        .thenComparingDouble(host -> load(host, volume.sizeBytes()))
+                        .thenComparingDouble(host -> load(host, volume))
                         .thenComparingLong(host -> scatter(host.name(), volume)))
                 .map(HostRecord::name)
                 .filter(ready);
@@ -187,7 +287,7 @@ public final class Placement {
         return neighbours(to, without(volume, from)) - neighbours(from, volume.hosts());
     }
 
-    private static List<String> without(VolumeRecord volume, String host) {
+    static List<String> without(VolumeRecord volume, String host) {
         return volume.hosts().stream().filter(it -> !it.equals(host)).toList();
     }
 
@@ -237,10 +337,10 @@ public final class Placement {
         return known == null ? "" : known.zone();
     }
 
-    private double load(HostRecord host, long addedBytes) {
+    private double load(HostRecord host, VolumeRecord volume) {
         long room = host.capacityBytes() > 0
                 ? host.capacityBytes()
-                : Objects.requireNonNull(view.online().get(host.name())).freeBytes();
-        return ((double) provisionedBytes(host.name()) + addedBytes) / room;
+                : freeBytes(host, classOf(volume), 0).sum();
+        return ((double) provisionedBytes(host.name()) + volume.sizeBytes()) / room;
     }
 }

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.RebalanceMove;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.colo.machine.Membership;
@@ -18,7 +19,8 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.function.Predicate;
 
-/// Computes the next edit of the catalog: it replaces replicas that are gone, and follows the requested numbers.
+/// Computes the next edit of the catalog: it replaces replicas that are gone, follows the requested numbers, and
+/// moves replicas off the drives that they must leave.
 ///
 /// Volumes with the fewest copies come first. A volume has one new replica at a time, and a host sends or receives at
 /// most `rebuildsPerHost`. A host that is gone stays in a volume until a replacement is found.
@@ -139,7 +141,8 @@ public final class Planner {
                 .filter(volume -> volume.origin() != null
                         || volume.hosts().size() != volume.replicas()
                         || !volume.surplus().isEmpty()
-                        || staying(volume).size() != volume.replicas())
+                        || staying(volume).size() != volume.replicas()
+                        || leaving(volume).isPresent())
                 .sorted(Comparator.comparingLong(this::copies))
                 .takeWhile(_ -> hasRoom())
                 .forEach(this::plan);
@@ -152,21 +155,21 @@ public final class Planner {
         return edit;
     }
 
-    /// Whether the edit can take another volume, which may need two keys.
+    /// Whether the edit can take another volume, which may need three keys.
     private boolean hasRoom() {
-        return edit.changes().size() + 2 <= CatalogEdit.KEYS_MAX;
+        return edit.changes().size() + 3 <= CatalogEdit.KEYS_MAX;
     }
 
     private void plan(VolumeRecord volume) {
         VolumeRecord.Origin origin = volume.origin();
         if (origin != null) {
             if (lost.contains(origin.host()) || view.isRemoved(origin.host())) {
-                edit.delete(volume);
+                edit.delete(view.catalog(), volume);
             }
             return;
         }
         VolumeRecord next = withoutRemovedHosts(view.membership(volume)
-                .map(it -> shrink(extend(volume, it), it))
+                .map(it -> relocate(shrink(extend(volume, it), it), it))
                 .orElse(volume));
         if (!next.equals(volume)) {
             edit.put(next);
@@ -188,6 +191,37 @@ public final class Planner {
         return target.map(host -> placement.add(volume, host)).orElse(volume);
     }
 
+    /// Moves a replica that must leave its drive to a spare host. Without one, its own host changes the drive.
+    private VolumeRecord relocate(VolumeRecord volume, Membership membership) {
+        String from = leaving(volume).orElse(null);
+        String source = membership.primary();
+        if (from == null
+                || staying(volume).size() < volume.replicas()
+                || !targets(volume).isEmpty()
+                || view.differingBytes(volume) > 0
+                || !view.isWorking(source, volume)
+                || !mayCopy(source)) {
+            return volume;
+        }
+        // A host that has just given up such a replica must delete it before it receives another.
+        Optional<String> target = placement.choose(
+                volume,
+                Placement.without(volume, from),
+                host -> mayCopy(host) && !lost.contains(host) && !ReplicaDrive.mustLeave(view.catalog(), host, volume));
+        target.ifPresent(host -> countCopy(volume, source, host));
+        return target.map(host -> placement.move(volume, from, host)).orElse(volume);
+    }
+
+    /// Returns a host whose replica must leave its drive. One that has another drive for it comes first, because it
+    /// is then the spare host for the next.
+    private Optional<String> leaving(VolumeRecord volume) {
+        Catalog catalog = view.catalog();
+        return volume.hosts().stream()
+                .filter(it ->
+                        ReplicaDrive.mustLeave(catalog, it, volume) && !ReplicaDrive.isMoving(catalog, it, volume))
+                .min(Comparator.comparing(it -> placement.drives(it, volume).isEmpty()));
+    }
+
     /// Leaves the least useful hosts until the volume has no more than requested.
     private VolumeRecord shrink(VolumeRecord volume, Membership membership) {
         List<String> hosts = new ArrayList<>(volume.hosts());
@@ -197,6 +231,7 @@ public final class Planner {
                     Comparator.<String, Boolean>comparing(host -> !isGone(host, volume))
                             .thenComparing(view::isOnline)
                             .thenComparing(membership.inSync()::contains)
+                            .thenComparing(host -> !ReplicaDrive.mustLeave(view.catalog(), host, volume))
                             .thenComparingLong(host -> -placement.neighbours(host, hosts))
                             .thenComparing(membership.writers()::contains)
                             .thenComparing(membership.primary()::equals)

@@ -14,6 +14,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
 /// Collects what one restore or import will write, and has the service check it as a whole. Not thread-safe.
 ///
@@ -30,13 +31,13 @@ public final class SpaceEstimate {
     }
 
     /// Adds a new volume. Its source must stay open until [#check] has returned.
-    public void add(String name, Gate source, long sizeBytes, int replicas) {
+    public void add(String name, Gate source, long sizeBytes, int replicas, @Nullable String driveClass) {
         try {
-            add(new Demand(name, Delta.allocatedBytes(source, 0), sizeBytes, replicas));
+            add(new Demand(name, Delta.allocatedBytes(source, 0), sizeBytes, replicas, driveClass));
             sources.put(name, source);
         } catch (BlockException _) {
             // The copy fails likewise, and reports the damage with its remedy.
-            add(new Demand(name, 0, sizeBytes, replicas));
+            add(new Demand(name, 0, sizeBytes, replicas, driveClass));
         }
     }
 
@@ -62,7 +63,12 @@ public final class SpaceEstimate {
     }
 
     private void setData(String name, long bytes) {
-        add(new Demand(name, bytes, demand(name).size(), demand(name).replicas()));
+        add(new Demand(
+                name,
+                bytes,
+                demand(name).size(),
+                demand(name).replicas(),
+                demand(name).driveClass()));
     }
 
     /// Returns what has been checked for a volume.

@@ -2,11 +2,14 @@ package dev.lockstep.cluster.procedure;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
+import dev.lockstep.cluster.DriveStatus;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Comparator;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 
@@ -34,6 +37,29 @@ public record Waiting(ClusterClient client, Consumer<String> progress) {
                 () -> {
                     VolumeStatus volume = client.volume(name);
                     return volume.settled() ? "" : volume.progress();
+                },
+                progress);
+    }
+
+    /// Waits until a drive that is being removed has left the catalog.
+    public void untilRemoved(DriveRecord drive) throws IOException, InterruptedException {
+        until(
+                () -> {
+                    ClusterStatus status = client.status();
+                    DriveStatus left = status.drive(drive).orElse(null);
+                    if (left != null && !left.removing()) {
+                        throw new IOException("the removal of the drive %s was cancelled".formatted(drive.path()));
+                    }
+                    return left == null
+                            ? ""
+                            : "%s has %d replicas left%s"
+                                    .formatted(
+                                            drive.path(),
+                                            left.replicas(),
+                                            status.unsettled().stream()
+                                                    .max(Comparator.comparing(it -> it.isOn(drive)))
+                                                    .map(it -> "; " + it.progress())
+                                                    .orElse(""));
                 },
                 progress);
     }

@@ -4,14 +4,17 @@ import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;
+import dev.lockstep.cluster.runtime.Task;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.FileSystems;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.attribute.PosixFileAttributes;
 import java.nio.file.attribute.UserPrincipalNotFoundException;
 import java.util.List;
 import java.util.Objects;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /// Configures and starts the systemd services of a host on which the package is installed. Needs root.
@@ -29,6 +32,11 @@ public final class SystemServices {
     private static final Path CONFIGURATION = Path.of("/etc/lockstep");
     private static final Path UNITS = Path.of("/etc/systemd/system");
     private static final Path ETCD_DEFAULTS = Path.of("/etc/default/etcd");
+
+    /// The directories that the unit makes read-only, and those that it hides. It sees later mounts everywhere else.
+    private static final List<String> READ_ONLY = List.of("/usr", "/boot", "/efi", "/etc");
+
+    private static final List<String> HIDDEN = List.of("/home", "/root", "/run/user", "/tmp", "/var/tmp");
 
     private SystemServices() {}
 
@@ -88,13 +96,51 @@ public final class SystemServices {
         if (!pool.startsWith(DATA)) {
             String path =
                     pool.toString().replace("\\", "\\\\").replace("\"", "\\\"").replace("%", "%%");
-            files.write(UNITS.resolve(UNIT + ".service.d/pool.conf"), """
-                    [Unit]
-                    RequiresMountsFor="%1$s"
+            // With RequiresMountsFor or ReadWritePaths, a dead drive prevents the start of the service.
+            String exception = READ_ONLY.stream().anyMatch(pool.toRealPath()::startsWith)
+                    ? "\n[Service]\nReadWritePaths=\"-%s\"\n".formatted(path)
+                    : "";
+            files.write(
+                    UNITS.resolve(UNIT + ".service.d/pool.conf"),
+                    "[Unit]\nWantsMountsFor=\"%s\"\n%s".formatted(path, exception));
+        }
+    }
 
-                    [Service]
-                    ReadWritePaths="%1$s"
-                    """.formatted(path));
+    /// Gives an empty directory to the service and adds it as a drive. If that is rejected, it gets its owner back.
+    public static <T> T grantDrive(Path directory, Task.Work<T> addition) throws IOException, InterruptedException {
+        String failure = "cannot add the drive %s: ".formatted(directory);
+        if (!Files.isDirectory(directory)) {
+            throw new IOException(failure + "it is not a directory; mount the drive there first");
+        }
+        Path real = directory.toRealPath();
+        if (Stream.concat(READ_ONLY.stream(), HIDDEN.stream()).anyMatch(real::startsWith)) {
+            throw new IOException(
+                    failure + "systemd keeps the service from writing there; mount it below /srv or /mnt");
+        }
+        PosixFileAttributes before = Files.readAttributes(real, PosixFileAttributes.class);
+        if (before.owner().getName().equals(USER)) {
+            return addition.run();
+        }
+        if (!isEmpty(real)) {
+            throw new IOException(failure + "it has other files; pass an empty directory on that drive");
+        }
+        run("chown", USER, "--", real.toString());
+        run("chmod", "o-rwx", "--", real.toString());
+        try {
+            return addition.run();
+        } catch (IOException e) {
+            // A drive with files may have been added although the reply was lost.
+            if (isEmpty(real)) {
+                Files.setOwner(real, before.owner());
+                Files.setPosixFilePermissions(real, before.permissions());
+            }
+            throw e;
+        }
+    }
+
+    private static boolean isEmpty(Path directory) throws IOException {
+        try (Stream<Path> entries = Files.list(directory)) {
+            return entries.allMatch(it -> it.endsWith("lost+found"));
         }
     }
 

@@ -7,6 +7,8 @@ import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveReport;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.colo.machine.CopyStatus;
@@ -32,6 +34,7 @@ public final class Diagnosis {
         REMOVED("has been removed", Action.OTHER),
         OFFLINE("is offline", Action.START_HOST),
         POOL("cannot use its pool", Action.REPAIR_POOL),
+        DRIVE("cannot use the drive of its replica", Action.REPAIR_POOL),
         FAILED("has a replica that has failed", Action.REPAIR_REPLICA),
         NOT_RUNNING("has no data, or is still starting", Action.WAIT),
         QUEUED("is starting its replicas, and has not reached this one yet", Action.WAIT),
@@ -187,6 +190,12 @@ public final class Diagnosis {
             Optional<String> failure = report(host).map(HostReport.VolumeReport::failure);
             if (report.poolFault() != null) {
                 return Obstacle.POOL;
+            }
+            if (ReplicaDrive.of(view.catalog(), host, volume)
+                    .map(it -> report.drives().get(it.id()))
+                    .map(DriveReport::fault)
+                    .isPresent()) {
+                return Obstacle.DRIVE;
             }
             if (failure.isPresent()) {
                 return Obstacle.FAILED;

@@ -23,9 +23,14 @@ final class ProblemGroups {
     /// Something that may explain notes.
     ///
     /// @param host null unless it concerns one host
-    record Cause(ProblemKind kind, @Nullable String host) {
+    /// @param drive the ID of that host's drive; empty unless it concerns one of several
+    record Cause(ProblemKind kind, @Nullable String host, String drive) {
         static final Cause FAULT = new Cause(ProblemKind.CLUSTER_UNAVAILABLE, null);
         static final Cause LINKS = new Cause(ProblemKind.LINKS, null);
+
+        Cause(ProblemKind kind, @Nullable String host) {
+            this(kind, host, "");
+        }
 
         static Cause offline(String host) {
             return new Cause(ProblemKind.HOST_OFFLINE, host);

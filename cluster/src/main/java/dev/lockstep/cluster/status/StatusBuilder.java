@@ -64,6 +64,7 @@ public final class StatusBuilder {
     private final Placement placement;
     private final Reachability links;
     private final Copies snapshots;
+    private final DriveOverview drives;
 
     /// @param reports the reports of the hosts that have responded
     /// @param export the address at which this host serves the volumes
@@ -73,6 +74,7 @@ public final class StatusBuilder {
         this.export = export;
         placement = new Placement(view);
         links = new Reachability(view);
+        drives = new DriveOverview(view.catalog(), reports);
         snapshots = new Copies(view, reports);
     }
 
@@ -152,7 +154,7 @@ public final class StatusBuilder {
     }
 
     private void addNotes(ProblemGroups problems, List<Examined> volumes, List<GuestStatus> guests) {
-        Suspects suspects = new Suspects(reports, view.catalog().presentNames(_ -> true), links);
+        Suspects suspects = new Suspects(reports, view.catalog().presentNames(_ -> true), links, drives);
         Map<String, List<Cause>> blocking = new HashMap<>();
         for (Examined volume : volumes) {
             String name = volume.status().name();
@@ -227,7 +229,8 @@ public final class StatusBuilder {
                 repairs.blocks(),
                 repairs.isFailing(),
                 report == null ? null : report.totalIo(),
-                absences.of(host.name()).orElse(null));
+                absences.of(host.name()).orElse(null),
+                host.isWitness() ? List.of() : drives.of(host.name()));
     }
 
     private void addCauses(ProblemGroups problems, String host) {
@@ -251,8 +254,7 @@ public final class StatusBuilder {
                     Cause.pool(host),
                     List.of(Advice.to(Action.REPAIR_POOL).onHost(host).note(text)));
         }
-        problems.addCause(
-                Cause.space(host), ReplicaSpace.hostNote(host, report).stream().toList());
+        drives.addCauses(problems, host, report);
         problems.addCause(new Cause(ProblemKind.FAILING_DRIVE, host), IntegrityReport.driveNotes(view, host));
         Advice delete = Advice.to(Action.DELETE_ORPHAN).onHost(host).withLoss(true);
         List<Note> orphans = report.orphans().stream()
@@ -326,6 +328,7 @@ public final class StatusBuilder {
                         && !reverting
                         && members.size() == volume.replicas()
                         && volume.hosts().size() == volume.replicas()
+                        && drives.misplaced(volume).isEmpty()
                         && snapshots.isSettled(volume)
                         && Clone.of(view.catalog(), volume).isEmpty()
                         && sizeBytes >= volume.sizeBytes(),
@@ -344,7 +347,8 @@ public final class StatusBuilder {
                 VolumeClaim.holderOf(view.catalog(), volume.name()).orElse(null),
                 VolumeClaim.held(view.catalog(), volume.name())
                         .map(VolumeClaim::owner)
-                        .orElse(null));
+                        .orElse(null),
+                settings.driveClass().isEmpty() ? null : settings.driveClass());
         return new Examined(status, symptoms);
     }
 
@@ -389,7 +393,12 @@ public final class StatusBuilder {
         }
         HostReport.Progress progress = resync.orElse(new HostReport.Progress(0, 0));
         return new VolumeStatus.Replica(
-                host, state, !volume.hosts().contains(host), progress.copiedBytes(), progress.totalBytes());
+                host,
+                state,
+                !volume.hosts().contains(host),
+                progress.copiedBytes(),
+                progress.totalBytes(),
+                drives.pathOf(host, volume).orElse(null));
     }
 
     private static VolumeStatus.Health health(
@@ -444,13 +453,15 @@ public final class StatusBuilder {
                             "etcd has lost its membership record; it cannot fail over until its members have stored it again"));
         }
         found.addAll(placementSymptoms(volume));
+        found.addAll(drives.misplaced(volume));
         return found;
     }
 
     /// A host reports only the text of a failure, so the advice follows from the space in its pool.
     private Note replicaNote(VolumeRecord volume, String host, String reason) {
         Advice repair = Advice.to(Action.REPAIR_REPLICA).onVolume(volume.name()).onHost(host);
-        Advice first = ReplicaSpace.hostNote(host, Objects.requireNonNull(reports.get(host)))
+        Advice first = ReplicaSpace.hostNote(
+                        host, "", Objects.requireNonNull(reports.get(host)).spaceOf(view.catalog(), host, volume))
                 .map(it -> it.advice().getFirst())
                 .orElse(repair);
         return Note.of("on %s: %s".formatted(host, reason), first, move(volume, host));

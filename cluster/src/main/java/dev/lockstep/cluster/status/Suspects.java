@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.status;
 
+import dev.lockstep.cluster.ProblemKind;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.host.HostReport;
@@ -16,7 +17,7 @@ import java.util.stream.Stream;
 ///
 /// @param reports the reports of the hosts that have responded
 /// @param hosts the names of the cluster's hosts
-record Suspects(Map<String, HostReport> reports, List<String> hosts, Reachability links) {
+record Suspects(Map<String, HostReport> reports, List<String> hosts, Reachability links, DriveOverview drives) {
     List<Cause> of(VolumeStatus volume, Symptom symptom) {
         return switch (symptom.kind()) {
             case UNAVAILABLE ->
@@ -28,10 +29,10 @@ record Suspects(Map<String, HostReport> reports, List<String> hosts, Reachabilit
             case NO_SPACE ->
                 volume.members().stream()
                         .map(VolumeStatus.Replica::host)
-                        .filter(this::isFull)
-                        .map(Cause::space)
+                        .flatMap(host -> ofReplica(host, volume).stream())
+                        .filter(it -> it.kind() == ProblemKind.POOL_FULL)
                         .toList();
-            case REPLICA -> ofHost(symptom.host());
+            case REPLICA, MISPLACED -> ofReplica(symptom.host(), volume);
             case NO_RECORD -> List.of(Cause.FAULT);
             default -> List.of();
         };
@@ -51,7 +52,7 @@ record Suspects(Map<String, HostReport> reports, List<String> hosts, Reachabilit
         List<Cause> causes = new ArrayList<>();
         for (VolumeStatus.Replica replica : volume.members()) {
             if (!replica.is(VolumeStatus.Replica.State.IN_SYNC)) {
-                causes.addAll(ofHost(replica.host()));
+                causes.addAll(ofReplica(replica.host(), volume));
                 Set<String> cut = links.cutFrom(replica.host());
                 // A host that has crashed is cut off too, until its lease expires.
                 boolean runs = reports.containsKey(replica.host())
@@ -70,6 +71,11 @@ record Suspects(Map<String, HostReport> reports, List<String> hosts, Reachabilit
                 .filter(host -> volume.members().size() < volume.replicas()
                         && volume.members().stream().noneMatch(it -> it.host().equals(host)))
                 .flatMap(host -> ofHost(host).stream());
+    }
+
+    private List<Cause> ofReplica(String host, VolumeStatus volume) {
+        return Stream.concat(ofHost(host).stream(), drives.suspects(host, volume.name()).stream())
+                .toList();
     }
 
     private List<Cause> ofHost(String host) {

@@ -8,6 +8,7 @@ import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.guest.Definition;
 import dev.lockstep.cluster.guest.GuestDefinitions;
 import dev.lockstep.cluster.guest.GuestService;
@@ -70,7 +71,7 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
             throw new IOException("%s has %d bytes, which is more than SIZE; pass a larger SIZE, or none"
                     .formatted(source.fullName(), source.sizeBytes()));
         }
-        creation.end(request.name(), begin(request.name(), source, size, request.replicas()));
+        creation.end(request.name(), begin(request.name(), source, size, request.replicas(), request.driveClass()));
     }
 
     private void cloneGuest(CloneGuest request) throws IOException, InterruptedException {
@@ -92,7 +93,7 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
             for (Snapshot source : group.volumes()) {
                 String name = Objects.requireNonNull(names.get(source.volume()));
                 try {
-                    ids.put(name, begin(name, source, source.sizeBytes(), null));
+                    ids.put(name, begin(name, source, source.sizeBytes(), null, null));
                 } catch (IOException e) {
                     throw new IOException("its volume %s: %s".formatted(Names.quote(name), e.getMessage()), e);
                 }
@@ -117,12 +118,13 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
         view.catalog().volumes().values().stream()
                 .filter(it -> it.id().equals(ids.get(it.name()))
                         && view.catalog().guestOf(it.name()).isEmpty())
-                .forEach(edit::delete);
+                .forEach(it -> edit.delete(view.catalog(), it));
         return edit;
     }
 
     /// Creates a clone that reads as its snapshot. The caller must pass its ID to [VolumeCreation#end].
-    private String begin(String name, Snapshot source, long sizeBytes, @Nullable Long replicas)
+    private String begin(
+            String name, Snapshot source, long sizeBytes, @Nullable Long replicas, @Nullable String driveClass)
             throws IOException, InterruptedException {
         ClusterView view = host.view();
         VolumeRecord origin = new SnapshotIndex(view.catalog()).requireVolume(source);
@@ -136,7 +138,15 @@ public record CloneCommands(LocalHost host, VolumeCreation creation, LocalClones
                 .or(() -> new SnapshotIndex(host.view().catalog())
                         .volumeOf(source)
                         .map(VolumeRecord::replicas));
-        String id = creation.begin(name, sizeBytes, count.orElse(null), source, null, clones.dataBytes(source));
+        String id = creation.begin(
+                name,
+                sizeBytes,
+                count.orElse(null),
+                source,
+                null,
+                clones.dataBytes(source),
+                Objects.requireNonNullElse(
+                        driveClass, VolumeSettings.of(view.catalog(), origin).driveClass()));
         boolean attached = false;
         try {
             attach(host.view().volume(name));

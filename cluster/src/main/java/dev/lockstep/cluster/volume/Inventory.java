@@ -21,6 +21,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.function.Function;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -31,8 +32,13 @@ import org.jspecify.annotations.Nullable;
 /// @param volumes in the order of their names
 /// @param roomBytes for each host, the size of the largest replica that it could receive
 /// @param eventualRoomBytes for each host, its [Placement#eventualRoomBytes]
+/// @param furtherBytes for each host, its [Placement#furtherBytes]; null from a release without drives
 /// @hidden
-public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<String, Long> eventualRoomBytes) {
+public record Inventory(
+        List<Volume> volumes,
+        Map<String, Long> roomBytes,
+        Map<String, Long> eventualRoomBytes,
+        @Nullable Map<String, Long> furtherBytes) {
     public Inventory {
         // Release 0.2.0-beta5 omits it, and needs a host for every replica at once.
         eventualRoomBytes = Objects.requireNonNullElse(eventualRoomBytes, roomBytes);
@@ -40,7 +46,10 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
 
     public record Query(
             @Argument("Only volumes whose names begin with this.")
-            String prefix) {}
+            String prefix,
+
+            @Argument("Count only the room on drives of this class.") @Nullable
+            String driveClass) {}
 
     /// One volume.
     ///
@@ -50,6 +59,7 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
     /// @param mountable false if it is read-only or belongs to a guest
     /// @param snapshots oldest first
     /// @param admitted the parties that no claim excludes; null from a service whose release has no owners
+    /// @param driveClass empty for any drive
     public record Volume(
             String name,
             long sizeBytes,
@@ -61,7 +71,12 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
             boolean mountable,
             @Nullable String holder,
             List<Saved> snapshots,
-            @Nullable List<ClaimOwner> admitted) {
+            @Nullable List<ClaimOwner> admitted,
+            String driveClass) {
+        public Volume {
+            driveClass = Objects.requireNonNullElse(driveClass, "");
+        }
+
         public boolean admits(ClaimOwner party) {
             return admitted == null || admitted.contains(party);
         }
@@ -85,16 +100,21 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
             if (!view.isCurrent()) {
                 throw new IOException(view.fault());
             }
+            Placement placement = new Placement(view);
+            String driveClass = Objects.requireNonNullElse(query.driveClass(), "");
             return new Inventory(
                     view.catalog().volumes().values().stream()
                             .filter(it -> it.name().startsWith(query.prefix()))
                             .map(it -> describe(view, it))
                             .toList(),
-                    view.catalog().storageHosts().stream()
-                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::roomBytes)),
-                    view.catalog().storageHosts().stream()
-                            .collect(Collectors.toMap(HostRecord::name, new Placement(view)::eventualRoomBytes)));
+                    byHost(view, it -> placement.roomBytes(it, driveClass)),
+                    byHost(view, it -> placement.eventualRoomBytes(it, driveClass)),
+                    byHost(view, it -> placement.furtherBytes(it, driveClass)));
         });
+    }
+
+    private static Map<String, Long> byHost(ClusterView view, Function<HostRecord, Long> measure) {
+        return view.catalog().storageHosts().stream().collect(Collectors.toMap(HostRecord::name, measure));
     }
 
     private static Volume describe(ClusterView view, VolumeRecord volume) {
@@ -117,7 +137,8 @@ public record Inventory(List<Volume> volumes, Map<String, Long> roomBytes, Map<S
                 Stream.of(ClaimOwner.values())
                         .filter(party -> VolumeClaim.held(catalog, volume.name()).stream()
                                 .allMatch(it -> it.admits(party)))
-                        .toList());
+                        .toList(),
+                settings.driveClass());
     }
 
     public Optional<Volume> find(String name) {

@@ -24,6 +24,7 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
@@ -155,10 +156,14 @@ public record SpaceCommands(LocalHost host) {
                     Set.of(),
                     null,
                     null);
+            String driveClass = Objects.requireNonNullElse(demand.driveClass(), "");
+            Placement withoutData = new Placement(view);
+            withoutData.assumeClass(empty, driveClass);
+            placement.assumeClass(empty, driveClass);
             placement.avoid((member, it) -> space.obstacle(member, it, Kind.COPY, demand.data()));
             VolumeRecord volume = placement.fill(empty);
             // The creation decides about the hosts that could not take even an empty volume.
-            int least = partial ? 1 : new Placement(view).fill(empty).hosts().size();
+            int least = partial ? 1 : withoutData.fill(empty).hosts().size();
             if (volume.hosts().size() < least) {
                 throw new IOException("too few hosts can take the volume %s (%s); add hosts or space%s"
                         .formatted(

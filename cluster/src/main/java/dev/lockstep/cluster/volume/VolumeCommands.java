@@ -100,7 +100,8 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
                 replicas == null ? null : count(replicas),
                 null,
                 request.sha256(),
-                Objects.requireNonNullElse(request.data(), 0L));
+                Objects.requireNonNullElse(request.data(), 0L),
+                Objects.requireNonNullElse(request.driveClass(), ""));
         if (!request.importing()) {
             creation.end(request.name(), id);
         } else if (caller != null) {
@@ -175,7 +176,7 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
             }
             Placement placement = new Placement(view);
             for (HostRecord member : view.catalog().presentHosts()) {
-                Optional<String> lack = placement.lackOfSpace(member, request.size() - volume.sizeBytes());
+                Optional<String> lack = placement.lackOfSpace(member, volume, request.size() - volume.sizeBytes());
                 if (volume.hosts().contains(member.name()) && lack.isPresent() && !grown.equals(volume)) {
                     throw new IOException(lack.get() + "; add space, or move the replica");
                 }
@@ -231,7 +232,14 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
                         volume.name(),
                         "whose firmware could time out under a limit; limit the guest's disks instead");
             }
-            VolumeRecord next = replicas == null ? volume : withReplicas(view, volume, count(replicas));
+            Placement placement = new Placement(view);
+            String driveClass = request.driveClass();
+            if (driveClass != null && !driveClass.equals(settings.driveClass())) {
+                settings = settings.withDriveClass(driveClass);
+                requireClass(
+                        view, placement, replicas == null ? volume : volume.withReplicas(count(replicas)), driveClass);
+            }
+            VolumeRecord next = replicas == null ? volume : withReplicas(view, placement, volume, count(replicas));
             return settings.addTo(
                     next.equals(volume) ? new CatalogEdit() : new CatalogEdit().put(next), view.catalog(), volume);
         });
@@ -240,14 +248,28 @@ public record VolumeCommands(LocalHost host, VolumeCreation creation, VolumeObse
         }
     }
 
-    private static VolumeRecord withReplicas(ClusterView view, VolumeRecord volume, int replicas) throws IOException {
+    private static void requireClass(ClusterView view, Placement placement, VolumeRecord volume, String driveClass)
+            throws IOException {
+        placement.assumeClass(volume, driveClass);
+        if (driveClass.isEmpty()) {
+            return;
+        }
+        requireNoDifference(view, volume);
+        if (!placement.canComplete(volume)) {
+            throw new IOException(
+                    "fewer than %d hosts have room for it on a drive of the class %s; see `lockstep cluster drive list`, and add drives or space"
+                            .formatted(volume.replicas(), driveClass));
+        }
+    }
+
+    private static VolumeRecord withReplicas(ClusterView view, Placement placement, VolumeRecord volume, int replicas)
+            throws IOException {
         VolumeRecord next = volume.withReplicas(replicas);
         boolean keepsOnlyCopy = replicas == 1
                 && view.membership(volume).filter(it -> it.inSync().size() == 1).isPresent();
         if (replicas != volume.replicas() && !keepsOnlyCopy) {
             requireNoDifference(view, volume);
         }
-        Placement placement = new Placement(view);
         VolumeRecord trial = placement.fill(next);
         if (next.replicas() > volume.replicas() && !placement.canComplete(trial)) {
             throw new IOException("%d replicas need %d hosts, and %d can have one (%s); add hosts or space"

@@ -6,6 +6,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
@@ -63,13 +64,15 @@ public final class VolumeCreation implements AutoCloseable {
     /// @param source the snapshot of which it is recorded as a [Clone]; null if it is not one
     /// @param sha256 see [VolumeRecord#sha256]
     /// @param dataBytes how much is about to be copied into it
+    /// @param driveClass empty for any drive
     String begin(
             String name,
             long sizeBytes,
             @Nullable Integer replicas,
             @Nullable Snapshot source,
             @Nullable String sha256,
-            long dataBytes)
+            long dataBytes,
+            String driveClass)
             throws IOException, InterruptedException {
         // A host that is down delays the command only if the others may be too few.
         int wanted = replicas != null ? replicas : VolumeRecord.REPLICAS_DEFAULT;
@@ -91,6 +94,7 @@ public final class VolumeCreation implements AutoCloseable {
                                 replicas,
                                 source,
                                 sha256,
+                                driveClass,
                                 (member, volume) -> space.obstacle(member, volume, SpaceCheck.Kind.COPY, dataBytes)));
                 host.view()
                         .catalog()
@@ -115,6 +119,7 @@ public final class VolumeCreation implements AutoCloseable {
             @Nullable Integer replicas,
             @Nullable Snapshot source,
             @Nullable String sha256,
+            String driveClass,
             BiFunction<String, VolumeRecord, Optional<String>> lackOfRoom)
             throws IOException {
         if (sha256 != null) {
@@ -125,7 +130,7 @@ public final class VolumeCreation implements AutoCloseable {
                 : VolumeRecord.defaultReplicas(view.catalog().storageHosts().size());
         Placement placement = new Placement(view);
         placement.avoid(lackOfRoom);
-        VolumeRecord volume = placement.fill(new VolumeRecord(
+        VolumeRecord empty = new VolumeRecord(
                 name,
                 id,
                 sizeBytes,
@@ -134,7 +139,9 @@ public final class VolumeCreation implements AutoCloseable {
                 Set.of(),
                 new VolumeRecord.Origin(host.name(), Map.of()),
                 null,
-                sha256));
+                sha256);
+        placement.assumeClass(empty, driveClass);
+        VolumeRecord volume = placement.fill(empty);
         // The planner adds the replicas whose hosts are away.
         int needed = placement.canComplete(volume) ? VolumeRecord.minimumReplicas(count) : count;
         if (volume.hosts().size() < needed) {
@@ -152,7 +159,9 @@ public final class VolumeCreation implements AutoCloseable {
             Feature.DEGRADED_CREATION.require(view);
         }
         VolumeRecord placed = placement.spreadPrimary(volume);
-        CatalogEdit edit = new CatalogEdit().put(placed);
+        CatalogEdit edit = VolumeSettings.DEFAULT
+                .withDriveClass(driveClass)
+                .addTo(new CatalogEdit().put(placed), view.catalog(), placed);
         return source == null ? edit : Clone.begin(view, placed, source, edit);
     }
 
@@ -322,7 +331,7 @@ public final class VolumeCreation implements AutoCloseable {
                 .filter(it ->
                         it.origin() != null && it.origin().host().equals(host.name()) && !running.contains(it.id()))
                 .findFirst()
-                .ifPresent(edit::delete);
+                .ifPresent(it -> edit.delete(view.catalog(), it));
         return edit;
     }
 

@@ -27,6 +27,7 @@ function replicasCard(volume) {
     'Host': replica => nameLink('host', replica.host),
     'Role': replica => replicaRole(volume, replica),
     'State': replicaState,
+    'Drive': replica => replica.drive,
     'Used, with snapshots': replica => usage(volume.usage.get(replica.host), volume.sizeBytes),
   }));
 }
@@ -79,6 +80,7 @@ function volumeView(volume, {io, details, nowMs}) {
         : volume.clientHosts.map(({host, clients}, index) => [index > 0 && ', ', `${count(clients)} on `, nameLink('host', host)]),
       'Guest': nameLink('guest', volume.guest),
       'Holder': nameLink('host', volume.holder),
+      'Drive class': volume.driveClass,
       'Limits': [iops && `${count(iops)} IOPS`, bytesPerSecond && throughput(bytesPerSecond)].filter(Boolean).join(', ') || null,
       'URI': html('code', {}, volume.export),
     }),

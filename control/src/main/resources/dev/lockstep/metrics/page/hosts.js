@@ -16,11 +16,12 @@ const free = ({poolBytes, freeBytes}) => poolBytes ? `${bytes(freeBytes)} free o
 const provisioned = host =>
   bytes(host.provisionedBytes) + (host.capacityBytes && host.capacityBytes !== host.poolBytes ? ` of ${bytes(host.capacityBytes)}` : '');
 
-const states = ({online, mode, witness, absence, driveFailing}) => [
+const states = ({online, mode, witness, absence, driveFailing, drives = []}) => [
   state(online ? 'online' : 'offline'),
   absence && [' ', online && [badge('bad', 'down'), ' '], html('span', 'muted', downtime(absence))],
   witness && [' ', html('span', 'muted', 'witness')],
   mode !== 'active' && [' ', state(mode)],
+  drives.some(drive => drive.fault) && [' ', badge('bad', 'drive unusable')],
   driveFailing && [' ', badge('warn', 'drive failing')]];
 
 export function hostsCard({hosts, host: self, etcd}) {
@@ -31,11 +32,23 @@ export function hostsCard({hosts, host: self, etcd}) {
     'State': states,
     'Zone': host => host.zone || null,
     'Pool': host => free(host) && [poolMeter(host.freeBytes, host.poolBytes), free(host)],
+    'Drives#': host => host.drives?.length > 1 ? count(host.drives.length) : null,
     'Provisioned#': provisioned,
     'Replicas#': host => count(host.replicas),
     'Primaries#': host => count(host.primaries),
     'Version': host => host.format ? [host.version ?? 'older', isMixed && ` (format ${host.format})`] : null,
   }), etcd && html('p', 'label pages', `etcd: ${etcd.summary}`)));
+}
+
+function drivesCard(drives) {
+  return card('Drives', table(drives, {
+    'Drive': drive => drive.path,
+    'Class': drive => drive.driveClass || null,
+    'State': drive => [badge(drive.fault ? 'bad' : drive.state === 'ok' ? 'ok' : 'warn', drive.state ?? 'unknown'), drive.removing && ' removing'],
+    'Space': ({freeBytes, totalBytes}) => totalBytes ? [poolMeter(freeBytes, totalBytes), free({freeBytes, poolBytes: totalBytes})] : null,
+    'Provisioned#': drive => bytes(drive.provisionedBytes),
+    'Replicas#': drive => count(drive.replicas),
+  }));
 }
 
 /** The volumes that have a replica or clients on a host. Replicas that are not in sync come first. */
@@ -50,6 +63,7 @@ function volumesCard(name, volumes) {
       'Health': ({volume}) => state(volume.health),
       'Role': ({volume, replica}) => replica ? replicaRole(volume, replica) : 'no replica',
       'Replica': ({replica}) => replica && replicaState(replica),
+      'Drive': ({replica}) => replica?.drive,
       'Size#': ({volume}) => bytes(volume.sizeBytes),
       'Used here#': ({volume}) => volume.usage.has(name) ? bytes(volume.usage.get(name)) : null,
       'Clients here#': ({clients}) => clients,
@@ -81,6 +95,7 @@ export function hostView(host, {cluster, items, io, nowMs}) {
         'Version': host.version,
       })),
     problemsCard(cluster.problems.filter(problem => problem.host === host.name), [host], nowMs),
+    host.drives?.length > 0 && drivesCard(host.drives),
     host.online && io(host.io),
     guests.length > 0 && html('div', 'bounded', card(['Guests', html('span', 'label', count(guests.length))], guestTable(guests))),
     volumesCard(host.name, items.volumes)];

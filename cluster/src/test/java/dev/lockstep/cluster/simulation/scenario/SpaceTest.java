@@ -217,8 +217,8 @@ class SpaceTest {
             var _ = client.call(SnapshotCalls.CREATE, new SnapshotCalls.Create(List.of("vm1@s"), false, false, false));
             cluster.site().hosts().forEach(it -> it.occupy(44L * MIB));
             SpaceEstimate space = new SpaceEstimate();
-            space.add("one", new Gate(image(6 * MIB, 1)), 6L * MIB, 3);
-            space.add("zeroes", new Gate(image(6 * MIB, 0)), 6L * MIB, 3);
+            space.add("one", new Gate(image(6 * MIB, 1)), 6L * MIB, 3, null);
+            space.add("zeroes", new Gate(image(6 * MIB, 0)), 6L * MIB, 3, null);
             assertEquals(
                     Map.of("one", 3, "zeroes", 3),
                     space.check(client, false, _ -> {}).orElseThrow().replicas());
