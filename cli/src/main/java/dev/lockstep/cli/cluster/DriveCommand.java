@@ -6,7 +6,7 @@ import dev.lockstep.cli.common.ServerConfig;
 import dev.lockstep.cli.common.UsageError;
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.procedure.Waiting;

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.IoRates;
-import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.DriveReport;
@@ -11,6 +9,8 @@ import dev.lockstep.cluster.catalog.Sorted;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.NodeFacts;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.report.IoRates;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.colo.machine.CopyStatus;
 import dev.lockstep.colo.machine.DiskState;
 import java.util.Collection;

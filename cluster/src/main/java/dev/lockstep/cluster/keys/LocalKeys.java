@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.keys;
 
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.ProblemKind;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.EtcdExposure;
 import dev.lockstep.cluster.access.HostKeys;
@@ -24,6 +22,8 @@ import dev.lockstep.cluster.keys.KeyCalls.Redeem;
 import dev.lockstep.cluster.keys.KeyCalls.Redeemed;
 import dev.lockstep.cluster.keys.KeyCalls.Sessions;
 import dev.lockstep.cluster.keys.KeyCalls.State;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.control.command.Command;

@@ -2,8 +2,6 @@ package dev.lockstep.cluster.status;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import dev.lockstep.cluster.IoHistory;
-import dev.lockstep.cluster.IoRates;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -13,6 +11,8 @@ import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.RateSeries;
 import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.plan.PoolUsage;
+import dev.lockstep.cluster.report.IoHistory;
+import dev.lockstep.cluster.report.IoRates;
 import dev.lockstep.colo.node.Nodes;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;

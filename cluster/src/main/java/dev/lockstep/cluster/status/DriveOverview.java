@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.DriveStatus;
-import dev.lockstep.cluster.ProblemKind;
+import dev.lockstep.cluster.report.DriveStatus;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;

@@ -1,9 +1,9 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.Problem;
-import dev.lockstep.cluster.Problem.Severity;
-import dev.lockstep.cluster.ProblemKind;
 import dev.lockstep.cluster.advice.Note;
+import dev.lockstep.cluster.report.Problem;
+import dev.lockstep.cluster.report.Problem.Severity;
+import dev.lockstep.cluster.report.ProblemKind;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
