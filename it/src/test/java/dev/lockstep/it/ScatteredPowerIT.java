@@ -132,6 +132,8 @@ class ScatteredPowerIT {
 
         /// Writes until every host has reservations, and then some more without a flush.
         void writeBurst(RemoteDevice disk) throws IOException {
+            // A burst begins only if the writers wait for syncs for a tenth of the time.
+            HOSTS.forEach(host -> cluster.drives(host).run("slow data"));
             do {
                 writeBatch(disk);
             } while (hostsWithUnwrittenMarks() < HOSTS.size());
