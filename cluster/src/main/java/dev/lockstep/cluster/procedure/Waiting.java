@@ -2,8 +2,8 @@ package dev.lockstep.cluster.procedure;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.report.DriveStatus;
 import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.report.DriveStatus;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;

@@ -1,7 +1,5 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.report.DriveStatus;
-import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
@@ -15,6 +13,8 @@ import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.plan.Placement;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.report.DriveStatus;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.status.ProblemGroups.Cause;
 import java.util.Comparator;
 import java.util.List;

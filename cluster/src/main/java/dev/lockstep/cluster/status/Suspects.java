@@ -1,10 +1,10 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.guest.GuestStatus;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.plan.Reachability;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.report.ProblemKind;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.status.ProblemGroups.Cause;
 import java.util.ArrayList;
