@@ -35,7 +35,13 @@ final class DriveCluster implements AfterEachCallback, TestExecutionExceptionHan
     private final Map<String, Lockstep> services = new ConcurrentHashMap<>();
     private final Map<String, String> earlierLogs = new TreeMap<>();
     private final List<ClusterClient> clients = new ArrayList<>();
-    private Path directory;
+    private final Map<String, List<String>> further;
+private Path directory;
+
+DriveCluster() { this(Map.of()); }
+
+/// @param further the drives that are mounted beside each host's pool, as [Drives] takes them
+DriveCluster(Map<String, List<String>> further) { this.further = further; }
 
     /// Creates the hosts, and boots them.
     void create(Path home, Etcd etcd, Random random) throws Exception {
@@ -57,7 +63,7 @@ final class DriveCluster implements AfterEachCallback, TestExecutionExceptionHan
     }
 
     private void configure(String host, Etcd etcd, long seed) throws IOException {
-        Drives own = new Drives(directory.resolve(host), seed, "data=ext4");
+        Drives own = new Drives(directory.resolve(host), seed, Stream.concat(Stream.of("data=ext4"), further.getOrDefault(host, List.of()).stream()).toArray(String[]::new));
         drives.put(host, own);
         new DirectoryPool(own.outside("data/pool"), host).initialize();
         Path key = Files.writeString(directory.resolve("psk"), "qemu:" + "5".repeat(64));

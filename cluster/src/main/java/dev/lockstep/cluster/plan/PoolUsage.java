@@ -7,11 +7,12 @@ import java.util.Set;
 
 /// What a host has measured in its pool, for [Rebalancing] and the status page.
 ///
-/// @param totalBytes the size of the pool's file system
+/// @param totalBytes the size of all its drives
 /// @param replicaBytes the space of each replica with its snapshots, by the volume's ID. Adopted images are absent,
 ///     because they stay where they are
 /// @param attached the IDs of the volumes that have clients on the host
 /// @param otherBytes the space of the replicas that are adopted or leaving, by the volume's ID
+/// @param drives by ID; empty from an earlier release
 ///
 /// @hidden
 public record PoolUsage(
@@ -19,10 +20,10 @@ public record PoolUsage(
         long freeBytes,
         Map<String, Long> replicaBytes,
         Set<String> attached,
-        Map<String, Long> otherBytes) {
+        Map<String, Long> otherBytes, Map<String, DriveReport> drives) {
     public PoolUsage {
         replicaBytes = Map.copyOf(replicaBytes);
-        attached = Set.copyOf(attached);
+        attached = Set.copyOf(attached); drives = Map.copyOf(Objects.requireNonNullElse(drives, Map.of()));
         // Release 0.2.0-beta4 reports none.
         otherBytes = Map.copyOf(Objects.requireNonNullElse(otherBytes, Map.of()));
     }
@@ -32,8 +33,8 @@ public record PoolUsage(
         return Optional.ofNullable(replicaBytes.get(id)).or(() -> Optional.ofNullable(otherBytes.get(id)));
     }
 
-    /// Returns the used fraction of the file system after it has gained some bytes.
-    double fill(long addedBytes) {
-        return ((double) totalBytes - freeBytes + addedBytes) / totalBytes;
-    }
+    /// Returns the space of the emptiest of some drives, or that of the pool if none of them is measured.
+Pool.Space space(Stream<DriveRecord> candidates) {
+return candidates.flatMap(it -> Stream.ofNullable(drives.get(it.id()))).filter(it -> it.state().isUsable() && it.totalBytes() > 0).max(Comparator.comparingLong(DriveReport::freeBytes))
+.map(it -> new Pool.Space(it.totalBytes(), it.freeBytes())).orElseGet(() -> new Pool.Space(totalBytes, freeBytes)); }
 }

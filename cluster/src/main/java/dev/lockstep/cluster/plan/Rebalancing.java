@@ -22,14 +22,14 @@ import java.util.function.ToDoubleFunction;
 import java.util.stream.Stream;
 
 /// Chooses the one move that improves the placement of the replicas most urgently. It has three goals, in this
-/// order: a volume's replicas share no zone, no pool is filling, and the hosts have equal shares.
+/// order: a volume's replicas share no zone, no drive is filling, and the hosts have equal shares.
 ///
 /// A move lowers the measure of its goal, and raises none of an earlier goal, so the moves come to an end. The
 /// margins keep small changes of the data from starting new ones.
 ///
 /// @hidden
 public final class Rebalancing {
-    /// A pool with a higher used fraction is filling.
+    /// A drive with a higher used fraction is filling.
     private static final double FILLING = 0.8;
 
     /// The highest used fraction that a move for equal shares leaves on its target.
@@ -44,7 +44,8 @@ public final class Rebalancing {
     /// A replica that may move.
     ///
     /// @param usedBytes the space that it takes
-    private record Replica(VolumeRecord volume, String host, long usedBytes) {}
+/// @param fill the used fraction of its drive
+    private record Replica(VolumeRecord volume, String host, long usedBytes, double fill) {}
 
     private final ClusterView view;
     private final Map<String, PoolUsage> pools;
@@ -68,7 +69,8 @@ public final class Rebalancing {
                 volume.hosts().stream().filter(host -> mayLeave(host, volume)).forEach(host -> {
                     Long used = pool(host).replicaBytes().get(volume.id());
                     if (used != null) {
-                        replicas.add(new Replica(volume, host, used));
+                        Pool.Space drive = pool(host).space(ReplicaDrive.of(view.catalog(), host, volume).stream());
+replicas.add(new Replica(volume, host, used, fill(drive, 0)));
                     }
                 });
             }
@@ -135,12 +137,11 @@ public final class Rebalancing {
 
     private Optional<CatalogEdit> relievePool() {
         return firstMove(
-                it -> pool(it.host()).fill(0) > FILLING && it.usedBytes() > 0,
-                it -> pool(it.host()).fill(0),
+                it -> it.fill() > FILLING && it.usedBytes() > 0,
+                it -> it.fill(),
                 (it, to) ->
-                        pool(to).fill(it.usedBytes()) <= GAIN * pool(it.host()).fill(0),
-                it -> "the pool of %s was %d %% full"
-                        .formatted(it.host(), Math.round(100 * pool(it.host()).fill(0))));
+                        fill(space(to, it), it.usedBytes()) <= GAIN * it.fill(),
+                it -> "%s of %s was %d %% full".formatted(pool(it.host()).drives().size() > 1 ? "a drive" : "the pool", it.host(), Math.round(100 * it.fill())));
     }
 
     /// This goal is not worth the local reads of a host's clients.
@@ -149,7 +150,7 @@ public final class Rebalancing {
                 it -> !pool(it.host()).attached().contains(it.volume().id()),
                 it -> share(it.host(), 0),
                 (it, to) -> share(to, it.volume().sizeBytes()) <= GAIN * share(it.host(), 0)
-                        && pool(to).fill(it.usedBytes()) <= SHARE_FILL_MAX,
+                        && fill(space(to, it), it.usedBytes()) <= SHARE_FILL_MAX,
                 it -> "%s has more than its share".formatted(it.host()));
     }
 
@@ -184,20 +185,26 @@ public final class Rebalancing {
 
     private boolean mayReceive(HostRecord target, Replica replica) {
         VolumeRecord volume = replica.volume();
-        PoolUsage pool = pool(target.name());
+        Pool.Space drive = space(target.name(), replica);
         return !volume.involves(target.name())
                 && !VolumeSettings.of(view.catalog(), volume).movedFrom().contains(target.name())
                 && placement.addedNeighbours(volume, replica.host(), target.name()) <= 0
                 && placement.obstacle(target, volume).isEmpty()
-                && pool.fill(replica.usedBytes()) <= FILL_MAX
-                && replica.usedBytes() <= new Pool.Space(pool.totalBytes(), pool.freeBytes()).copyBytes();
+                && fill(drive, replica.usedBytes()) <= FILL_MAX
+                && replica.usedBytes() <= drive.copyBytes();
     }
 
-    private boolean isPrimary(Replica replica) {
+    /// Returns the space of the drive on which a host would store a replica.
+private Pool.Space space(String target, Replica replica) { return pool(target).space(placement.drives(target, replica.volume()).stream()); }
+
+/// Returns the used fraction of a drive after it has gained some bytes.
+private static double fill(Pool.Space drive, long addedBytes) { return ((double) drive.totalBytes() - drive.freeBytes() + addedBytes) / drive.totalBytes(); }
+
+private boolean isPrimary(Replica replica) {
         return view.membership(replica.volume()).orElseThrow().primary().equals(replica.host());
     }
 
-    /// Returns the sizes of a host's replicas as a fraction of its capacity, or else of its file system. Unlike the
+    /// Returns the sizes of a host's replicas as a fraction of its capacity, or else of its drives. Unlike the
     /// free space, neither changes with a move.
     private double share(String host, long addedBytes) {
         long capacity = Objects.requireNonNull(view.catalog().hosts().get(host)).capacityBytes();

@@ -107,7 +107,7 @@ final class Layout {
                     .collect(Collectors.toSet());
             long total = poolBytes.getOrDefault(host, POOL_BYTES);
             long used = replicas.values().stream().mapToLong(it -> it).sum();
-            pools.put(host, new PoolUsage(total, total - used, replicas, attached, Map.of()));
+            pools.put(host, new PoolUsage(total, total - used, replicas, attached, Map.of(), Map.of()));
         }
         return pools;
     }

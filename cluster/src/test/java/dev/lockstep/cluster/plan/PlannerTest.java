@@ -161,4 +161,17 @@ class PlannerTest {
                 .withoutSurplus(before.hosts().getFirst());
         assertTrue(ReplicaRules.runsReplica(view, later, moved, false, 0));
     }
+
+@Test void a_new_class_moves_each_replica_once_and_nothing_moves_it_back() {
+Layout layout = new Layout(6, 0, 1);
+VolumeRecord volume = layout.first();
+List<String> spare = layout.hosts.stream().filter(it -> !volume.involves(it)).toList();
+CatalogEdit edit = VolumeSettings.DEFAULT.withDriveClass("ssd").addTo(new CatalogEdit(), layout.catalog, volume);
+spare.stream().map(it -> new DriveRecord(DriveRecord.FIRST, it, "/pool", "ssd", false)).forEach(it -> edit.put(it.key(), it));
+layout.catalog = layout.catalog.with(edit);
+layout.runGuest(volume, volume.hosts().getFirst());
+
+assertEquals(3, layout.settle(true));
+assertEquals(Set.copyOf(spare), Set.copyOf(layout.first().hosts()));
+}
 }

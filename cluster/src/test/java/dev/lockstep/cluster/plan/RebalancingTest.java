@@ -145,4 +145,16 @@ class RebalancingTest {
         assertEquals(0, replicas(cluster, "h004"));
         assertEquals(4, replicas(cluster, NEW));
     }
+
+@Test void a_filling_drive_is_relieved_although_its_host_has_space() {
+Layout layout = new Layout(4, 0, 1);
+VolumeRecord volume = layout.first();
+String host = volume.hosts().getLast();
+Map<String, PoolUsage> pools = layout.pools();
+DriveReport filling = new DriveReport("/pool", DriveReport.State.OK, 10L << 30, 1L << 30, null);
+pools.put(host, new PoolUsage(1L << 40, 1L << 39, Map.of(volume.id(), 1L << 30), Set.of(), Map.of(), Map.of(DriveRecord.FIRST, filling)));
+
+CatalogEdit edit = Rebalancing.plan(layout.view(), pools, _ -> true, Set.of());
+assertEquals(host, RebalanceMove.of(layout.catalog.with(edit)).orElseThrow().from());
+}
 }
