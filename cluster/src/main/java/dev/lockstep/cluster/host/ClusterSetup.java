@@ -8,7 +8,6 @@ import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.pool.DirectoryPool;
 import java.io.IOException;
-import java.nio.file.Files;
 import java.util.Optional;
 
 /// Prepares a host for its first start, and decides whether a host may join.
@@ -34,8 +33,7 @@ public final class ClusterSetup {
             if (catalog.version() == 0) {
                 return Optional.empty();
             }
-            boolean hasReplicas = Files.exists(config.pool().resolve("host"))
-                    && !new DirectoryPool(config.pool(), config.name()).list().isEmpty();
+            boolean hasReplicas = new DirectoryPool(config.pool(), config.name()).hasReplicas();
             HostRecord _ = admit(catalog, config, true, hasReplicas);
             return Optional.of(catalog.clusterId());
         }

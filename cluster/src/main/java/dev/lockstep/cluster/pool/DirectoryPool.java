@@ -6,9 +6,11 @@ import dev.lockstep.block.file.FileDevice;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.block.file.FileOptions;
 import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.colo.machine.Identity;
 import java.io.IOException;
 import java.io.RandomAccessFile;
 import java.io.UncheckedIOException;
@@ -32,7 +34,8 @@ import org.slf4j.LoggerFactory;
 
 /// A pool of sparse raw images in a directory.
 ///
-///     host                    the name of the host; without this file the pool counts as missing
+///     host                    the name of the host, and the ID of an added drive; without it the pool is missing
+///     probe                   rewritten to test the medium
 ///     catalog.json            the newest catalog that the host has seen
 ///     events.jsonl            the events that the host has recorded
 ///     NAME@ID/disk.raw        a replica, or a symbolic link to an adopted image
@@ -54,9 +57,16 @@ public final class DirectoryPool implements Pool {
 
     private final Path directory;
     private final String host;
+    private final String drive;
 
-    /// Refers to the pool of a host, without I/O.
+    /// Refers to the first drive of a host, without I/O.
     public DirectoryPool(Path directory, String host) {
+        this(directory, host, DriveRecord.FIRST);
+    }
+
+    /// Refers to the drive with an ID, without I/O.
+    public DirectoryPool(Path directory, String host, String drive) {
+        this.drive = drive;
         this.directory = directory.toAbsolutePath();
         this.host = host;
     }
@@ -71,9 +81,80 @@ public final class DirectoryPool implements Pool {
         } catch (IOException e) {
             throw failure("create the pool", directory, e);
         }
-        if (list().isEmpty()) {
+        if (!hasReplicas()) {
             Files.deleteIfExists(catalog());
         }
+    }
+
+    /// Whether the directory is any drive of this host, and has replicas.
+    ///
+    /// @throws IOException if it belongs to another host
+    public boolean hasReplicas() throws IOException {
+        return Files.exists(marker())
+                && !new DirectoryPool(directory, host, readMarker().drive())
+                        .list()
+                        .isEmpty();
+    }
+
+    private record Marker(String host, String drive) {}
+
+    private Marker readMarker() throws IOException {
+        String[] lines = Files.readString(marker()).strip().split("\\R", 2);
+        return new Marker(lines[0], lines.length > 1 ? lines[1] : DriveRecord.FIRST);
+    }
+
+    @Override
+    public Identity identify() throws IOException {
+        try {
+            Path real = directory.toRealPath();
+            Object device = Files.getAttribute(real, "unix:dev");
+            Marker found = Files.notExists(marker()) ? new Marker("", "") : readMarker();
+            return new Identity(
+                    real,
+                    device.toString(),
+                    device.equals(Files.getAttribute(Path.of("/"), "unix:dev")),
+                    found.host(),
+                    found.drive());
+        } catch (IOException e) {
+            throw failure("read the directory", directory, e);
+        }
+    }
+
+    @Override
+    public void format() throws IOException {
+        if (!replicas().isEmpty()) {
+            throw new IOException("it has replicas from an earlier use; move or delete its directories NAME@ID");
+        }
+        try {
+            Files.deleteIfExists(catalog());
+            AtomicFile.replace(marker(), host + "\n" + drive + "\n");
+        } catch (IOException e) {
+            throw failure("write", marker(), e);
+        }
+    }
+
+    @Override
+    public void release() throws IOException {
+        for (Path own : List.of(eventFile(), directory.resolve(DESTINATIONS), probeFile(), catalog(), marker())) {
+            if (Files.exists(own)) {
+                deleteTree(own);
+            }
+        }
+        DirectorySync.withMetadata(directory);
+    }
+
+    @Override
+    public void probe() throws IOException {
+        requirePresent();
+        try {
+            Files.write(probeFile(), new byte[1], StandardOpenOption.CREATE, StandardOpenOption.DSYNC);
+        } catch (IOException e) {
+            throw failure("write", probeFile(), e);
+        }
+    }
+
+    private Path probeFile() {
+        return directory.resolve("probe");
     }
 
     private Path marker() {
@@ -86,18 +167,28 @@ public final class DirectoryPool implements Pool {
 
     /// An unmounted file system looks like an empty directory, which must not be filled with new replicas.
     private void requirePresent() throws IOException {
-        String owner;
+        Marker found;
         try {
-            owner = Files.readString(marker()).strip();
+            found = readMarker();
         } catch (IOException e) {
+            if (!drive.equals(DriveRecord.FIRST)) {
+                throw new IOException(
+                        "the drive %s is missing (its file 'host': %s); mount it, or run `lockstep cluster drive remove`"
+                                .formatted(directory, FileErrors.reason(e)),
+                        e);
+            }
             throw new IOException(
                     "the pool %s is missing (its file '%s': %s); mount its disk, or repeat this host's `cluster init` or `cluster join` for a new one"
                             .formatted(directory, marker().getFileName(), FileErrors.reason(e)),
                     e);
         }
-        if (!owner.equals(host)) {
+        if (!found.host().equals(host)) {
             throw new IOException("the pool %s belongs to the host %s; give each host its own"
-                    .formatted(directory, Names.quote(owner)));
+                    .formatted(directory, Names.quote(found.host())));
+        }
+        if (!found.drive().equals(drive)) {
+            throw new IOException("%s has the drive %s instead of '%s'; mount each drive at its own path"
+                    .formatted(directory, Names.quote(found.drive()), drive));
         }
     }
 
@@ -210,6 +301,10 @@ public final class DirectoryPool implements Pool {
     @Override
     public Map<String, String> list() throws IOException {
         requirePresent();
+        return replicas();
+    }
+
+    private Map<String, String> replicas() throws IOException {
         Map<String, String> replicas = new TreeMap<>();
         for (Path child : children(directory)) {
             Matcher name = REPLICA.matcher(child.getFileName().toString());

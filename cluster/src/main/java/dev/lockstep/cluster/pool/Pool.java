@@ -9,10 +9,13 @@ import java.nio.file.Path;
 import java.util.Map;
 import java.util.Optional;
 
-/// Stores the replicas of one host. Calls for different volumes may be concurrent.
+/// Stores the replicas on one drive of a host. Calls for different volumes may be concurrent.
 ///
 /// @hidden
 public interface Pool {
+    /// The directory with the keys and credentials of backup repositories.
+    String DESTINATIONS = "backup-destinations";
+
     /// Where a replica is stored.
     ///
     /// @param state the path of its node's state file
@@ -46,6 +49,25 @@ public interface Pool {
             return Math.max(0, freeBytes - 2 * reserveBytes());
         }
     }
+
+    /// What a directory is, whether or not it has the expected drive.
+    ///
+    /// @param realPath without symbolic links
+    /// @param fileSystem equal for directories on the same file system
+    /// @param host the owner of the drive in it; empty if it has none
+    /// @param drive the ID of that drive
+    record Identity(Path realPath, String fileSystem, boolean onRootFileSystem, String host, String drive) {}
+
+    Identity identify() throws IOException;
+
+    /// Makes an existing directory without replicas this drive.
+    void format() throws IOException;
+
+    /// Deletes the host's own files, so that the directory is no longer a drive. Replicas stay.
+    void release() throws IOException;
+
+    /// Writes to the medium, because the page cache can hide its failure.
+    void probe() throws IOException;
 
     /// Returns the replica of a volume, if the pool has one.
     Optional<Replica> find(VolumeRecord volume) throws IOException;

@@ -6,7 +6,7 @@ import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.service.ClusterService;
 import dev.lockstep.cluster.service.Environment;
@@ -17,9 +17,13 @@ import dev.lockstep.colo.volume.ServedVolume;
 import dev.lockstep.qmp.QmpServer;
 import java.io.IOException;
 import java.net.ConnectException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.TreeMap;
 import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
@@ -31,6 +35,7 @@ public final class SimulatedHost {
     private final String name;
     private final Path directory;
     private final SimulatedPool pool;
+    private final Map<Path, SimulatedPool> drives = new TreeMap<>();
     private final Notifier changed = new Notifier();
     private @Nullable SimulatedProcess process;
 
@@ -47,7 +52,8 @@ public final class SimulatedHost {
         this.site = site;
         this.name = name;
         this.directory = directory;
-        pool = new SimulatedPool(new DirectoryPool(directory, name), site::replicaDeleted);
+        pool = new SimulatedPool(site, name, directory);
+        drives.put(directory, pool);
         pool.initialize();
     }
 
@@ -94,8 +100,8 @@ public final class SimulatedHost {
         HostConfig config = site.configure(name, directory);
         EtcdClient etcd = site.etcd().client(name);
         Nodes nodes = site.nodes().start(config, etcd);
-        ClusterService running =
-                ClusterService.start(config, new Environment(pool, etcd, nodes, network(), libvirt(), mounts, 1));
+        ClusterService running = ClusterService.start(
+                config, new Environment(pool.open(DriveRecord.FIRST), etcd, nodes, network(), libvirt(), mounts, 1));
         monitor = nodes.monitor();
         service = running;
         changed.signal();
@@ -224,13 +230,44 @@ public final class SimulatedHost {
     }
 
     public void setDisk(SimulatedPool.Condition next) {
-        if (next != pool.condition()) {
-            Simulator.current().log("the disk of %s is %s".formatted(name, next));
-            pool.setCondition(next);
-            site.nodes()
-                    .setDiskFailing(
-                            name, next == SimulatedPool.Condition.FAILING || next == SimulatedPool.Condition.READ_ONLY);
-            site.nodes().setDiskFull(name, next == SimulatedPool.Condition.FULL);
+        pool.setCondition(next);
+    }
+
+    /// Returns the machine's drives, whether or not the service uses them. The first is that of `--pool`.
+    public List<SimulatedPool> drives() {
+        return List.copyOf(drives.values());
+    }
+
+    /// Mounts a further, empty drive.
+    public SimulatedPool plugDrive() throws IOException {
+        SimulatedPool drive =
+                new SimulatedPool(site, name, Files.createDirectory(Path.of(directory + "-" + drives.size())));
+        drives.put(drive.path(), drive);
+        return drive;
+    }
+
+    /// Boots the machine with an empty mount point in place of a drive.
+    public void bootWithout(SimulatedPool drive) throws IOException {
+        powerOff();
+        drive.unmount();
+        start();
+    }
+
+    /// Boots the machine with two drives at each other's mount points.
+    public void bootSwapped(SimulatedPool one, SimulatedPool other) throws IOException {
+        powerOff();
+        one.unmount();
+        other.unmount();
+        one.mountInstead(other);
+        other.mountInstead(one);
+        start();
+    }
+
+    /// Makes all drives work at their own mount points.
+    public void repairDrives() {
+        for (SimulatedPool drive : drives()) {
+            drive.mount();
+            drive.setCondition(SimulatedPool.Condition.WORKING);
         }
     }
 
@@ -238,8 +275,9 @@ public final class SimulatedHost {
     public void replaceDisk() throws IOException {
         kill();
         Simulator.current().log("replacing the disk of " + name);
-        Scratch.delete(directory);
+        for (SimulatedPool drive : drives()) {
+            drive.replace();
+        }
         pool.initialize();
-        setDisk(SimulatedPool.Condition.WORKING);
     }
 }

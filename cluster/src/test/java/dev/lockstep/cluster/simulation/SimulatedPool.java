@@ -6,15 +6,20 @@ import dev.lockstep.cluster.pool.DirectoryPool;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.runtime.Time;
+import dev.lockstep.colo.machine.Identity;
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.io.UncheckedIOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.function.Consumer;
+import java.util.stream.Stream;
 
-/// A real [DirectoryPool] with a size of its own, and the faults of a file system.
-public final class SimulatedPool implements Pool {
+/// A drive at its mount point: a real [DirectoryPool] with a size of its own, and the faults of a file system.
+public final class SimulatedPool {
     private static final long TOTAL_BYTES = 64L << 20;
     private static final long REPLICA_BYTES = 1 << 20;
 
@@ -27,12 +32,15 @@ public final class SimulatedPool implements Pool {
         READ_ONLY,
         /// Writes to images fail, and other files can be written.
         FAILING,
+        /// Every call fails.
+        DEAD,
         /// Every call blocks.
         HUNG
     }
 
-    private final DirectoryPool files;
-    private final Consumer<VolumeRecord> deleted;
+    private final Site site;
+    private final String host;
+    private final Path path;
     private final Notifier changed = new Notifier();
     private Condition condition = Condition.WORKING;
     private int replicas;
@@ -41,20 +49,19 @@ public final class SimulatedPool implements Pool {
     /// The saved catalog. It is written to its file only before that is read, because most versions never are.
     private Optional<Catalog> saved = Optional.empty();
 
-    /// @param deleted runs after the deletion of a replica
-    SimulatedPool(DirectoryPool files, Consumer<VolumeRecord> deleted) {
-        this.files = files;
-        this.deleted = deleted;
+    SimulatedPool(Site site, String host, Path path) {
+        this.site = site;
+        this.host = host;
+        this.path = path;
     }
 
+    /// Prepares it as the first drive, as `cluster join` does.
     void initialize() throws IOException {
-        files.initialize();
-        saved = Optional.empty();
-        replicas = files.list().size();
+        new DirectoryPool(path, host).initialize();
     }
 
     /// Sets the space that other files take.
-    void setOtherBytes(long bytes) {
+    public void setOtherBytes(long bytes) {
         otherBytes = bytes;
     }
 
@@ -62,115 +69,223 @@ public final class SimulatedPool implements Pool {
         return condition;
     }
 
-    void setCondition(Condition next) {
-        condition = next;
-        changed.signal();
+    public void setCondition(Condition next) {
+        if (next != condition) {
+            Simulator.current().log("the drive %s is %s".formatted(path.getFileName(), next));
+            condition = next;
+            changed.signal();
+            site.nodes()
+                    .setDiskFailing(
+                            path.toString(),
+                            next == Condition.FAILING || next == Condition.READ_ONLY || next == Condition.DEAD);
+            site.nodes().setDiskFull(path.toString(), next == Condition.FULL);
+        }
     }
 
-    private DirectoryPool read() throws IOException {
+    public Path path() {
+        return path;
+    }
+
+    private Path shelf() {
+        return Path.of(path + ".unmounted");
+    }
+
+    public boolean isMounted() {
+        return !Files.exists(shelf());
+    }
+
+    /// Leaves an empty mount point. The host's service must not run.
+    void unmount() throws IOException {
+        if (isMounted()) {
+            Files.move(path, shelf());
+            Files.createDirectory(path);
+        }
+    }
+
+    /// Shows the marker of another drive at the mount point, which is all that the host may read of it.
+    void mountInstead(SimulatedPool other) throws IOException {
+        Files.copy(other.shelf().resolve("host"), path.resolve("host"), StandardCopyOption.REPLACE_EXISTING);
+    }
+
+    /// Mounts the drive at its own path again. It fails if the host has written to the mount point.
+    public void mount() {
         try {
-            boolean _ = changed.await(() -> condition != Condition.HUNG, Time.UNLIMITED);
-            return files;
-        } catch (InterruptedException _) {
-            throw new InterruptedIOException();
+            if (!isMounted()) {
+                Files.deleteIfExists(path.resolve("host"));
+                Files.delete(path);
+                Files.move(shelf(), path);
+            }
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
         }
     }
 
-    private DirectoryPool write() throws IOException {
-        DirectoryPool pool = read();
-        if (condition == Condition.READ_ONLY) {
-            throw new IOException("Read-only file system");
+    /// Mounts an empty file system in its place.
+    public void replace() throws IOException {
+        mount();
+        Scratch.delete(path);
+        Files.createDirectory(path);
+        saved = Optional.empty();
+        replicas = 0;
+        setCondition(Condition.WORKING);
+    }
+
+    /// Returns the names of the volumes of which the mounted drive has a directory.
+    public List<String> volumes() throws IOException {
+        try (Stream<Path> entries = Files.list(path)) {
+            return entries.map(it -> it.getFileName().toString())
+                    .filter(it -> it.contains("@"))
+                    .map(it -> it.substring(0, it.indexOf('@')))
+                    .sorted()
+                    .toList();
         }
-        return pool;
     }
 
-    @Override
-    public Optional<Replica> find(VolumeRecord volume) throws IOException {
-        return read().find(volume);
+    /// Returns the pool of a service that expects the drive with an ID here.
+    Pool open(String id) {
+        return new Opened(new DirectoryPool(path, host, id));
     }
 
-    @Override
-    public Replica create(VolumeRecord volume) throws IOException {
-        Replica replica = write().create(volume);
-        replicas = files.list().size();
-        return replica;
-    }
+    private final class Opened implements Pool {
+        private final DirectoryPool files;
 
-    @Override
-    public Replica adopt(VolumeRecord volume, VolumeRecord.Image image) throws IOException {
-        return write().adopt(volume, image);
-    }
+        Opened(DirectoryPool files) {
+            this.files = files;
+        }
 
-    @Override
-    public void delete(VolumeRecord volume) throws IOException {
-        if (read().find(volume).isPresent()) {
-            write().delete(volume);
+        @Override
+        public Identity identify() throws IOException {
+            Identity real = read().identify();
+            return new Identity(path, isMounted() ? path.toString() : "/", !isMounted(), real.host(), real.drive());
+        }
+
+        @Override
+        public void format() throws IOException {
+            write().format();
+            saved = Optional.empty();
+        }
+
+        @Override
+        public void release() throws IOException {
+            write().release();
+            saved = Optional.empty();
+        }
+
+        @Override
+        public void probe() throws IOException {
+            var _ = write();
+        }
+
+        private DirectoryPool read() throws IOException {
+            try {
+                boolean _ = changed.await(() -> condition != Condition.HUNG, Time.UNLIMITED);
+                if (condition == Condition.DEAD) {
+                    throw new IOException("Input/output error");
+                }
+                return files;
+            } catch (InterruptedException _) {
+                throw new InterruptedIOException();
+            }
+        }
+
+        private DirectoryPool write() throws IOException {
+            DirectoryPool pool = read();
+            if (condition == Condition.READ_ONLY) {
+                throw new IOException("Read-only file system");
+            }
+            return pool;
+        }
+
+        @Override
+        public Optional<Replica> find(VolumeRecord volume) throws IOException {
+            return read().find(volume);
+        }
+
+        @Override
+        public Replica create(VolumeRecord volume) throws IOException {
+            Replica replica = write().create(volume);
             replicas = files.list().size();
-            Simulator.current().log("has deleted its replica of " + volume.selector());
-            deleted.accept(volume);
+            return replica;
         }
-    }
 
-    @Override
-    public long usedBytes(VolumeRecord volume) throws IOException {
-        return find(volume).isPresent() ? REPLICA_BYTES : 0;
-    }
-
-    @Override
-    public boolean isThin(VolumeRecord volume) throws IOException {
-        return read().isThin(volume);
-    }
-
-    @Override
-    public Map<String, String> list() throws IOException {
-        return read().list();
-    }
-
-    @Override
-    public Space space() throws IOException {
-        var _ = read();
-        return space(condition);
-    }
-
-    @Override
-    public void requireWritable() throws IOException {
-        write().requireWritable();
-    }
-
-    @Override
-    public Space spaceAt(Path file) {
-        return space(condition);
-    }
-
-    private Space space(Condition now) {
-        Space empty = new Space(TOTAL_BYTES, TOTAL_BYTES);
-        return new Space(
-                TOTAL_BYTES,
-                now == Condition.FULL ? empty.reserveBytes() / 4 : TOTAL_BYTES - otherBytes - replicas * REPLICA_BYTES);
-    }
-
-    @Override
-    public Path eventFile() throws IOException {
-        return write().eventFile();
-    }
-
-    @Override
-    public boolean hasCatalog() {
-        return saved.isPresent();
-    }
-
-    @Override
-    public Catalog loadCatalog() throws IOException {
-        DirectoryPool pool = read();
-        if (saved.isPresent()) {
-            pool.saveCatalog(saved.get());
+        @Override
+        public Replica adopt(VolumeRecord volume, VolumeRecord.Image image) throws IOException {
+            return write().adopt(volume, image);
         }
-        return pool.loadCatalog();
-    }
 
-    @Override
-    public void saveCatalog(Catalog catalog) throws IOException {
-        var _ = write();
-        saved = Optional.of(catalog);
+        @Override
+        public void delete(VolumeRecord volume) throws IOException {
+            if (read().find(volume).isPresent()) {
+                write().delete(volume);
+                replicas = files.list().size();
+                Simulator.current().log("has deleted its replica of " + volume.selector());
+                site.replicaDeleted(volume);
+            }
+        }
+
+        @Override
+        public long usedBytes(VolumeRecord volume) throws IOException {
+            return find(volume).isPresent() ? REPLICA_BYTES : 0;
+        }
+
+        @Override
+        public boolean isThin(VolumeRecord volume) throws IOException {
+            return read().isThin(volume);
+        }
+
+        @Override
+        public Map<String, String> list() throws IOException {
+            return read().list();
+        }
+
+        @Override
+        public Space space() throws IOException {
+            var _ = read().space();
+            return space(condition);
+        }
+
+        @Override
+        public void requireWritable() throws IOException {
+            write().requireWritable();
+        }
+
+        @Override
+        public Space spaceAt(Path file) {
+            return space(condition);
+        }
+
+        private Space space(Condition now) {
+            Space empty = new Space(TOTAL_BYTES, TOTAL_BYTES);
+            return new Space(
+                    TOTAL_BYTES,
+                    now == Condition.FULL
+                            ? empty.reserveBytes() / 4
+                            : TOTAL_BYTES - otherBytes - replicas * REPLICA_BYTES);
+        }
+
+        @Override
+        public Path eventFile() throws IOException {
+            return write().eventFile();
+        }
+
+        @Override
+        public boolean hasCatalog() {
+            return saved.isPresent();
+        }
+
+        @Override
+        public Catalog loadCatalog() throws IOException {
+            DirectoryPool pool = read();
+            if (saved.isPresent()) {
+                pool.saveCatalog(saved.get());
+            }
+            return pool.loadCatalog();
+        }
+
+        @Override
+        public void saveCatalog(Catalog catalog) throws IOException {
+            var _ = write();
+            saved = Optional.of(catalog);
+        }
     }
 }

@@ -25,12 +25,14 @@ final class Image implements BlockDevice {
 
     private final NodeFabric fabric;
     private final String machine;
+    private final String drive;
     private final NavigableMap<Long, byte[]> blocks = new TreeMap<>();
 
     /// What the drive holds of the blocks that have been written since the last flush.
     private final Map<Long, byte[]> flushed = new TreeMap<>();
 
-    Image(NodeFabric fabric, String machine) {
+    Image(NodeFabric fabric, String machine, String drive) {
+        this.drive = drive;
         this.fabric = fabric;
         this.machine = machine;
     }
@@ -86,7 +88,7 @@ final class Image implements BlockDevice {
 
     @Override
     public void flush() throws BlockException {
-        if (fabric.isDiskFailing(machine)) {
+        if (fabric.isDiskFailing(machine, drive)) {
             loseUnflushed();
         }
         requireWorking();
@@ -120,14 +122,14 @@ final class Image implements BlockDevice {
     }
 
     void requireWorking() throws BlockException {
-        if (fabric.isDiskFailing(machine)) {
+        if (fabric.isDiskFailing(machine, drive)) {
             throw new BlockException(Kind.IO, "the disk of %s: Input/output error".formatted(machine));
         }
     }
 
     void requireSpace() throws BlockException {
         requireWorking();
-        if (fabric.isDiskFull(machine)) {
+        if (fabric.isDiskFull(machine, drive)) {
             throw new BlockException(Kind.NO_SPACE, "the disk of %s: No space left on device".formatted(machine));
         }
     }

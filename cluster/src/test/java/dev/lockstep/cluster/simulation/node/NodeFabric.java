@@ -90,11 +90,15 @@ public final class NodeFabric {
     }
 
     /// Sets whether the writes and flushes of a machine's replicas fail. A failed flush loses the unflushed writes.
+    ///
+    /// @param machine its name, or the path of one of its drives
     public void setDiskFailing(String machine, boolean fails) {
         boolean _ = fails ? failing.add(machine) : failing.remove(machine);
     }
 
     /// Sets whether a machine's replicas can allocate no space, for their images or their snapshots.
+    ///
+    /// @param machine its name, or the path of one of its drives
     public void setDiskFull(String machine, boolean isFull) {
         boolean _ = isFull ? full.add(machine) : full.remove(machine);
     }
@@ -127,12 +131,12 @@ public final class NodeFabric {
         return replicas.getLast();
     }
 
-    boolean isDiskFailing(String machine) {
-        return failing.contains(machine);
+    boolean isDiskFailing(String machine, String drive) {
+        return failing.contains(machine) || failing.contains(drive);
     }
 
-    boolean isDiskFull(String machine) {
-        return full.contains(machine);
+    boolean isDiskFull(String machine, String drive) {
+        return full.contains(machine) || full.contains(drive);
     }
 
     boolean connects(String one, String other) {

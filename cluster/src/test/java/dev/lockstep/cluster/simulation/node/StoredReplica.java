@@ -77,7 +77,8 @@ final class StoredReplica {
         this.volume = volume;
         stateFile = setup.state();
         imageFile = setup.image();
-        image = new Image(fabric, machine);
+        image = new Image(
+                fabric, machine, stateFile.resolve("../..").normalize().toString());
         size = Files.size(imageFile);
         nodeId = fabric.nonce();
         Stream.generate(BitSet::new).limit(SWEEPS_TO_CLEAR).forEach(marks::add);
