@@ -12,6 +12,7 @@ import dev.lockstep.cluster.IoHistory;
 import dev.lockstep.cluster.RotationProgress;
 import dev.lockstep.cluster.VolumeCopies;
 import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.event.EventList;
@@ -112,6 +113,9 @@ final class QmpReplies {
         Map<String, String> replies = new HashMap<>();
         BiConsumer<String, String> add =
                 (names, reply) -> Stream.of(names.split(" ", -1)).forEach(name -> replies.put(name, reply));
+        add.accept(
+                "cluster-drive-add cluster-drive-remove cluster-drive-set",
+                ReplyTable.describe(sample(DriveRecord.class), List.of(DriveRecord.class)));
         add.accept("cluster-drain cluster-resume cluster-remove cluster-set volume-end-import volume-delete", "");
         add.accept(
                 "volume-status volume-create volume-adopt volume-resize volume-set volume-move volume-recover",

@@ -25,7 +25,6 @@ import dev.lockstep.cluster.snapshot.SnapshotHost;
 import dev.lockstep.cluster.snapshot.SnapshotService;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
@@ -53,12 +52,11 @@ public final class BackupService implements AutoCloseable {
     private final LocationWatch watch;
     private final Loop loop = new Loop("backups", this::tidy);
 
-    /// @param secrets the directory for the schedules' keys and credentials
-    public BackupService(SnapshotHost host, SnapshotService snapshots, Scheduler scheduler, Path secrets) {
+    public BackupService(SnapshotHost host, SnapshotService snapshots, Scheduler scheduler) {
         this.host = host;
         this.snapshots = snapshots;
         this.scheduler = scheduler;
-        destinations = new Destinations(host, secrets);
+        destinations = new Destinations(host);
         watch = new LocationWatch(host.name());
         scheduler.register(
                 Schedule.BACKUP,

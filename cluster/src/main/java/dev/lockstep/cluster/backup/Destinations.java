@@ -5,8 +5,9 @@ import dev.lockstep.block.DirectorySync;
 import dev.lockstep.block.file.FileErrors;
 import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.RecordJson;
+import dev.lockstep.cluster.host.Drive;
+import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.runtime.Deadline;
-import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.schedule.Schedule;
 import dev.lockstep.cluster.snapshot.SnapshotHost;
 import java.io.IOException;
@@ -27,7 +28,7 @@ import org.slf4j.LoggerFactory;
 /// This host's copies of the schedules' [Destination]s. Thread-safe.
 ///
 /// A schedule names its destination by a random ID, so that etcd and its snapshots hold no secret. Each host
-/// keeps a file that only the service can read, and fetches a missing one from another host.
+/// keeps a file on each drive that only the service can read, and fetches a missing one from another host.
 final class Destinations {
     /// A destination is stored before its schedule, and is not obsolete in between.
     private static final Duration UNUSED_MIN = Duration.ofMinutes(10);
@@ -35,17 +36,14 @@ final class Destinations {
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
     private final SnapshotHost host;
-    private final Path directory;
 
     private final Map<String, Destination> known = new ConcurrentHashMap<>();
 
     /// When each file that no schedule names is deleted, by its ID.
     private final Map<String, Deadline> unusedUntil = new ConcurrentHashMap<>();
 
-    /// @param directory is created when it is needed
-    Destinations(SnapshotHost host, Path directory) {
+    Destinations(SnapshotHost host) {
         this.host = host;
-        this.directory = directory;
     }
 
     Destination of(Schedule schedule) throws IOException, InterruptedException {
@@ -76,13 +74,14 @@ final class Destinations {
     /// Returns this host's copy; empty if it has none, or cannot read it.
     Optional<Destination> find(String id) throws InterruptedException {
         Names.checkLabel("destination ID", id);
-        try {
-            if (!known.containsKey(id)) {
-                String text = onPool(() -> Files.readString(directory.resolve(id)));
-                known.put(id, RecordJson.parse(text, Destination.class));
-            }
-        } catch (IOException _) {
-            // The parser's message could quote a secret.
+        if (!known.containsKey(id)) {
+            onDrives(directory -> {
+                if (Files.exists(directory.resolve(id))) {
+                    // The parser's message could quote a secret.
+                    RecordJson.tryParse(Files.readString(directory.resolve(id)), Destination.class)
+                            .ifPresent(it -> known.put(id, it));
+                }
+            });
         }
         return Optional.ofNullable(known.get(id));
     }
@@ -91,29 +90,32 @@ final class Destinations {
     void put(String id, Destination destination) throws InterruptedException {
         Names.checkLabel("destination ID", id);
         known.put(id, destination);
-        try {
-            boolean _ = onPool(() -> {
-                if (!Files.isDirectory(directory)) {
-                    Files.createDirectory(
-                            directory,
-                            PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
-                    DirectorySync.parentOf(directory);
-                }
-                AtomicFile.replace(
-                        directory.resolve(id),
-                        Files.createTempFile(directory, id, "~"),
-                        it -> Files.writeString(it, RecordJson.text(destination)));
-                return true;
-            });
-        } catch (IOException e) {
-            LOG.warn("the destination of a backup schedule is kept only in memory: {}", e.getMessage());
-        }
+        onDrives(directory -> write(directory, id, destination));
     }
 
-    /// Deletes the files of all other destinations.
-    void retain(Set<String> ids) throws IOException, InterruptedException {
-        boolean _ = onPool(() -> {
-            unusedUntil.keySet().removeAll(ids);
+    private static void write(Path directory, String id, Destination destination) throws IOException {
+        if (!Files.isDirectory(directory)) {
+            Files.createDirectory(
+                    directory, PosixFilePermissions.asFileAttribute(PosixFilePermissions.fromString("rwx------")));
+            DirectorySync.parentOf(directory);
+        }
+        AtomicFile.replace(
+                directory.resolve(id),
+                Files.createTempFile(directory, id, "~"),
+                it -> Files.writeString(it, RecordJson.text(destination)));
+    }
+
+    /// Copies these destinations to the drives that lack them, and deletes all others.
+    void retain(Set<String> ids) throws InterruptedException {
+        unusedUntil.keySet().removeAll(ids);
+        Set<String> deleted = ConcurrentHashMap.newKeySet();
+        onDrives(directory -> {
+            for (String id : ids) {
+                Destination destination = known.get(id);
+                if (destination != null && !Files.exists(directory.resolve(id))) {
+                    write(directory, id, destination);
+                }
+            }
             try (Stream<Path> files = Files.list(directory)) {
                 for (Path file : files.toList()) {
                     String id = file.getFileName().toString();
@@ -122,22 +124,31 @@ final class Destinations {
                                     .computeIfAbsent(id, _ -> Deadline.after(UNUSED_MIN))
                                     .hasPassed()) {
                         Files.delete(file);
-                        known.remove(id);
-                        unusedUntil.remove(id);
+                        deleted.add(id);
                     }
                 }
             } catch (NoSuchFileException _) {
                 // There has never been a schedule.
             }
-            return true;
         });
+        known.keySet().removeAll(deleted);
+        unusedUntil.keySet().removeAll(deleted);
     }
 
-    private <T> T onPool(Task.Work<T> call) throws IOException, InterruptedException {
-        try {
-            return Task.onDisk(call).await();
-        } catch (IOException e) {
-            throw new IOException(directory + ": " + FileErrors.reason(e), e);
+    private interface DirectoryAction {
+        void run(Path directory) throws IOException;
+    }
+
+    private void onDrives(DirectoryAction action) throws InterruptedException {
+        for (Drive drive : host.local().pool().bestDrives()) {
+            Path directory = drive.path().resolve(Pool.DESTINATIONS);
+            try {
+                drive.run(() -> action.run(directory));
+            } catch (IOException e) {
+                if (drive.isUsable()) {
+                    LOG.warn("cannot keep the destinations of backups in {}: {}", directory, FileErrors.reason(e));
+                }
+            }
         }
     }
 }

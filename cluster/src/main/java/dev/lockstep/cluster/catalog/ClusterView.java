@@ -94,7 +94,22 @@ public record ClusterView(
         Presence presence = online.get(host);
         return presence != null
                 && presence.poolFault() == null
+                && !hasDriveFault(host, volume)
                 && !presence.failedVolumes().contains(volume.id());
+    }
+
+    /// Returns what the host of a drive publishes about it.
+    public Optional<DriveReport> driveReport(DriveRecord drive) {
+        return Optional.ofNullable(online.get(drive.host()))
+                .map(it -> it.drives().get(drive.id()));
+    }
+
+    /// Whether a host publishes a fault of the drive that has its replica of a volume.
+    public boolean hasDriveFault(String host, VolumeRecord volume) {
+        return ReplicaDrive.of(catalog, host, volume)
+                .flatMap(this::driveReport)
+                .filter(it -> !it.state().isUsable())
+                .isPresent();
     }
 
     /// Returns the host that plans: the first by name of those that hold a lease.

@@ -7,7 +7,7 @@ import java.util.Optional;
 /// never makes a replica look absent.
 ///
 /// @param drive the drive's ID
-/// @param moving whether the replica has been stopped or is being copied in order to change its drive
+/// @param moving whether its host is moving it to another drive, or has yet to complete the copy on this one
 /// @hidden
 public record ReplicaDrive(String drive, boolean moving) {
     public static final String PREFIX = "replica-drives/";
@@ -26,11 +26,15 @@ public record ReplicaDrive(String drive, boolean moving) {
 
     /// Returns the drive of a host's replica; empty if it has none, or has yet to choose the drive.
     public static Optional<DriveRecord> of(Catalog catalog, String host, VolumeRecord volume) {
-        return recorded(catalog, host, volume)
+        return byId(catalog, host, volume.id()).filter(_ -> volume.involves(host));
+    }
+
+    /// Returns the drive on which a host keeps the volume with an ID, if it has a replica of that.
+    public static Optional<DriveRecord> byId(Catalog catalog, String host, String volumeId) {
+        return catalog.record(PREFIX + host + "/" + volumeId, ReplicaDrive.class)
                 .map(ReplicaDrive::drive)
                 .or(() -> Optional.of(DriveRecord.FIRST)
                         .filter(_ -> DriveRecord.recorded(catalog, host).isEmpty()))
-                .filter(_ -> volume.involves(host))
                 .flatMap(id -> DriveRecord.find(catalog, host, id));
     }
 

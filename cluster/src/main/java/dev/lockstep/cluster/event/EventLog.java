@@ -10,6 +10,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.Deque;
 import java.util.List;
 import java.util.Optional;
@@ -32,10 +33,10 @@ public final class EventLog implements AutoCloseable {
     /// How long a query or a stop waits for the disk.
     private static final Duration DISK_TIMEOUT = Duration.ofSeconds(2);
 
-    /// Finds the file. It may block on the disk.
+    /// Finds the files. It may block on the disk.
     public interface Location {
-        /// Returns the path; empty while the pool is missing.
-        Optional<Path> find() throws IOException;
+        /// Returns the file on each drive; none while the pool is missing. All are read, and the first is written.
+        List<EventFile> find() throws IOException, InterruptedException;
     }
 
     private final String host;
@@ -54,11 +55,14 @@ public final class EventLog implements AutoCloseable {
 
     private boolean hasDropped;
 
-    /// Admits one [#save] at a time. Guards: fileChars.
+    /// Admits one [#save] at a time. Guards: fileChars, paths.
     private final Semaphore saving = new Semaphore(1);
 
     /// The size of the events in the file; negative if its content is unknown.
     private long fileChars = -1;
+
+    /// The files at the last save.
+    private List<Path> paths = List.of();
 
     private volatile boolean stopped;
     private volatile boolean hasTried;
@@ -133,7 +137,7 @@ public final class EventLog implements AutoCloseable {
         saving.acquire();
         try {
             if (!stopped) {
-                write(new EventFile(location.find().orElseThrow(() -> new IOException("its pool is missing"))));
+                write(location.find());
                 fault = null;
             }
             return !stopped;
@@ -148,7 +152,13 @@ public final class EventLog implements AutoCloseable {
         }
     }
 
-    private void write(EventFile file) throws IOException {
+    private void write(List<EventFile> files) throws IOException, InterruptedException {
+        EventFile file = files.stream().findFirst().orElseThrow(() -> new IOException("its pool is missing"));
+        List<Path> found = files.stream().map(EventFile::path).toList();
+        if (!found.equals(paths)) {
+            paths = found;
+            fileChars = -1;
+        }
         if (fileChars >= 0) {
             List<ClusterEvent> added = takeUnsaved();
             fileChars += chars(added);
@@ -156,7 +166,14 @@ public final class EventLog implements AutoCloseable {
                 return;
             }
         }
-        List<ClusterEvent> all = merge(fileChars < 0 ? file.read() : List.of());
+        List<ClusterEvent> stored = new ArrayList<>();
+        for (EventFile each : fileChars < 0 ? files : List.<EventFile>of()) {
+            stored.addAll(each.read());
+        }
+        if (files.size() > 1) {
+            stored.sort(Comparator.comparingLong(ClusterEvent::timeMs));
+        }
+        List<ClusterEvent> all = merge(stored);
         file.replace(all);
         fileChars = chars(all);
     }

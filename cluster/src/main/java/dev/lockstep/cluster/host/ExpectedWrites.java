@@ -81,11 +81,15 @@ public final class ExpectedWrites {
     }
 
     /// Returns what the operations under way have yet to allocate, by the volume's ID.
-    Map<String, Long> remainingBytes(HostPool pool) throws IOException, InterruptedException {
+    Map<String, Long> remainingBytes(HostPool pool) throws InterruptedException {
         Map<String, Long> remaining = new TreeMap<>();
         for (Growth entry : growing.values()) {
             if (entry.applies().getAsBoolean()) {
-                remaining.put(entry.volume().id(), Math.max(0, entry.bytes() - pool.usedBytes(entry.volume())));
+                try {
+                    remaining.put(entry.volume().id(), Math.max(0, entry.bytes() - pool.usedBytes(entry.volume())));
+                } catch (IOException _) {
+                    // A drive that has failed receives no writes.
+                }
             }
         }
         return remaining;

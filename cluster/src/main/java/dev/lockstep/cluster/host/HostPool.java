@@ -1,176 +1,233 @@
 package dev.lockstep.cluster.host;
 
+import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.event.EventFile;
 import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.pool.Storage;
+import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.runtime.Loop;
-import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.runtime.Task;
-import dev.lockstep.cluster.runtime.Time;
-import dev.lockstep.colo.machine.Lineage;
-import dev.lockstep.colo.store.StateFile;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
-import java.util.OptionalLong;
+import java.util.TreeMap;
+import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.Semaphore;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// This host's pool, which may be missing, appear late, be replaced or hang. It keeps the saved catalog up to date.
-/// Thread-safe.
-///
-/// No replica is used before the saved catalog has been read, because that may be newer than the one in etcd.
+/// This host's pool: the [Drive]s that the catalog names. It works while one of them does. Thread-safe.
 ///
 /// @hidden
 public final class HostPool implements AutoCloseable {
-    private static final Duration INTERVAL = Duration.ofSeconds(1);
-    private static final Duration LIST_TIMEOUT = Duration.ofSeconds(2);
-
-    /// The time-out of a change. One that was abandoned could take effect after a later one.
-    private static final Duration UNLIMITED = Time.UNLIMITED;
-
     /// The message of a file operation that has not returned in time.
     public static final String HUNG = "the disk does not respond; check the kernel's log";
 
-    /// The published free space changes in steps of this fraction, so that an idle cluster writes no revisions.
-    private static final double FREE_STEP = 0.1;
-
+    private static final Duration INTERVAL = Duration.ofSeconds(1);
     private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
 
-    private final Pool pool;
-    private final String host;
+    private final Storage storage;
+    private final HostConfig config;
     private final CatalogStore store;
     private final Duration timeout;
     private final ExpectedWrites expectedWrites = new ExpectedWrites();
-    private final Loop loop = new Loop("pool", this::examine);
-    private final Notifier examinations = new Notifier();
-    private volatile boolean examined;
+    private final Loop loop = new Loop("drives", this::followCatalog);
 
-    /// Admits one [#synchronise] at a time.
-    private final Semaphore synchronising = new Semaphore(1);
+    /// The drives that are examined, by ID. Until the view is current, they include those of the saved list.
+    private final Map<String, Drive> opened = new ConcurrentSkipListMap<>();
 
-    /// The catalog in the pool; null unless it has been read since the pool appeared.
-    private volatile @Nullable Catalog saved;
+    /// Admits one [#saveList] at a time.
+    private final Semaphore listing = new Semaphore(1);
 
-    /// Why [#saved] is null.
-    private volatile String absence = HUNG;
-
-    /// The [Time#nanos] at which the running examination began.
-    private volatile OptionalLong busySince = OptionalLong.empty();
-
+    private volatile List<DriveRecord> listed = List.of();
     private volatile boolean accepted;
-    private volatile Pool.Space space = new Pool.Space(0, 0);
-    private volatile long roundedFreeBytes;
+    private volatile boolean stopped;
 
-    /// @param timeout how long an examination may take before the pool counts as hung
-    HostPool(Pool pool, String host, CatalogStore store, Duration timeout) {
-        this.pool = pool;
-        this.host = host;
+    /// @param timeout how long an examination may take before a drive counts as hung
+    HostPool(Storage storage, HostConfig config, CatalogStore store, Duration timeout) {
+        this.storage = storage;
+        this.config = config;
         this.store = store;
         this.timeout = timeout;
     }
 
-    /// Starts to examine the pool every second, and waits a limited time for the first result.
+    /// Starts to examine the drives, and waits a limited time for the first results.
     void start(Duration wait) throws InterruptedException {
-        store.onChange(loop::wake);
+        try {
+            listed = Task.onDisk(storage::load).await(wait, HUNG);
+        } catch (IOException e) {
+            LOG.warn("{} is ignored, and the drives are taken from the catalog: {}", storage.list(), e.getMessage());
+        }
+        store.onChange(this::wake);
+        Deadline deadline = Deadline.after(wait);
+        for (Drive drive :
+                listed.isEmpty() ? drives() : listed.stream().map(this::drive).toList()) {
+            drive.awaitExamination(deadline.left());
+        }
         loop.start();
-        boolean _ = examinations.await(() -> examined, wait);
     }
 
-    private Duration examine() throws IOException, InterruptedException {
+    private void wake() {
+        opened.values().forEach(it -> it.loop().wake());
+    }
+
+    private Duration followCatalog() throws IOException, InterruptedException {
         expectedWrites.removeEnded();
-        busySince = OptionalLong.of(Time.nanos());
-        try {
-            boolean _ = Task.onDisk(this::synchronise).await();
-        } finally {
-            busySince = OptionalLong.empty();
-            examined = true;
-            examinations.signal();
+        List<Drive> unused = new ArrayList<>(opened.values());
+        unused.removeAll(drives());
+        if (store.view().isCurrent()) {
+            for (Drive drive : unused) {
+                drive.loop().stop();
+                opened.remove(drive.id());
+            }
+            saveList();
         }
         return INTERVAL;
     }
 
-    /// Measures the pool, and leaves the newer catalog in both the pool and the view. Returns whether it is present.
-    private boolean synchronise() throws IOException, InterruptedException {
-        synchronising.acquire();
+    /// Copies the drives of the catalog to the list outside them.
+    void saveList() throws IOException, InterruptedException {
+        listing.acquire();
         try {
-            Optional<Catalog> found = read();
-            if (found.isPresent()) {
-                pool.requireWritable();
+            List<DriveRecord> records = DriveRecord.recorded(store.view().catalog(), host());
+            if (!records.equals(listed)) {
+                listed = Task.onDisk(() -> {
+                            storage.save(records);
+                            return records;
+                        })
+                        .await();
             }
-            Catalog newest = store.view().catalog();
-            if (accepted && found.filter(it -> !it.hasHeadOf(newest)).isPresent()) {
-                pool.saveCatalog(newest);
-                saved = newest;
-            }
-            return found.isPresent();
         } finally {
-            synchronising.release();
+            listing.release();
         }
     }
 
-    /// Returns the catalog in the pool; empty if the pool is missing.
-    private Optional<Catalog> read() {
-        try {
-            space = pool.space();
-            long offered = space.copyBytes() == 0 ? 0 : space.freeBytes();
-            if (Math.abs(offered - roundedFreeBytes) > roundedFreeBytes * FREE_STEP) {
-                roundedFreeBytes = offered;
-            }
-            Catalog found = saved;
-            if (found == null || !pool.hasCatalog()) {
-                found = pool.loadCatalog();
-                if (found.version() > 0) {
-                    accepted = true;
-                } else if (hasBeenRemoved()) {
-                    // A removed host joins again with a pool that has no catalog, as it would after a restart.
-                    accepted = false;
-                }
-                saved = found;
-                store.remember(found);
-            }
-            return Optional.of(found);
-        } catch (IOException e) {
-            String reason = String.valueOf(e.getMessage());
-            if (saved != null || !reason.equals(absence)) {
-                LOG.error("{}", reason);
-            }
-            space = new Pool.Space(0, 0);
-            absence = reason;
-            saved = null;
-            return Optional.empty();
+    String host() {
+        return config.name();
+    }
+
+    Storage storage() {
+        return storage;
+    }
+
+    /// Whether the host's drives have ever been changed. Until then, the catalog records nothing about them.
+    public boolean hasDriveRecords() {
+        return !DriveRecord.recorded(store.view().catalog(), host()).isEmpty();
+    }
+
+    private List<DriveRecord> records() {
+        return DriveRecord.of(store.view().catalog(), host());
+    }
+
+    /// Returns the drive of a record, and starts to examine it if necessary.
+    Drive drive(DriveRecord record) {
+        Drive known = opened.get(record.id());
+        if (known != null) {
+            return known;
+        }
+        Path path = record.id().equals(DriveRecord.FIRST) ? config.pool() : Path.of(record.path());
+        Drive added = new Drive(record.id(), path, storage.pools().apply(path, record.id()), this, store, timeout);
+        known = opened.putIfAbsent(record.id(), added);
+        if (known == null && !stopped) {
+            added.loop().start();
+        }
+        return Objects.requireNonNullElse(known, added);
+    }
+
+    /// Returns the drives, of which there is at least one.
+    public List<Drive> drives() {
+        return records().stream().map(this::drive).toList();
+    }
+
+    public List<Drive> usableDrives() {
+        return drives().stream().filter(Drive::isUsable).toList();
+    }
+
+    /// Returns the usable drives; if there is none, all, so that a call reads what it can or reports a fault.
+    public List<Drive> bestDrives() {
+        List<Drive> usable = usableDrives();
+        return usable.isEmpty() ? drives() : usable;
+    }
+
+    /// Returns the drive of a volume's replica; empty if none has been chosen.
+    public Optional<Drive> driveOf(VolumeRecord volume) {
+        return ReplicaDrive.byId(store.view().catalog(), host(), volume.id()).map(this::drive);
+    }
+
+    /// Returns the drive of a replica that should exist.
+    public Drive requireDrive(VolumeRecord volume) throws IOException {
+        return driveOf(volume)
+                .orElseThrow(() -> new IOException("%s has no replica of %s".formatted(host(), volume.name())));
+    }
+
+    public boolean isRemoving(Drive drive) {
+        return records().stream().anyMatch(it -> it.removing() && it.id().equals(drive.id()));
+    }
+
+    /// Whether a drive's replicas should be rebuilt: it has been unusable for `replace-after`, or is also being
+    /// removed.
+    public boolean isLost(Drive drive) {
+        Duration downtime = drive.downtime();
+        return !downtime.isZero()
+                && hasDriveRecords()
+                && (downtime.toSeconds() >= store.view().catalog().settings().replaceAfterSeconds()
+                        || (isRemoving(drive) && downtime.compareTo(timeout) > 0));
+    }
+
+    /// Returns the IDs of the volumes whose replicas are on a drive that [#isLost].
+    List<String> lostVolumes() {
+        List<Drive> lost = drives().stream().filter(this::isLost).toList();
+        return store.view().catalog().volumes().values().stream()
+                .filter(it ->
+                        !lost.isEmpty() && driveOf(it).filter(lost::contains).isPresent())
+                .map(VolumeRecord::id)
+                .toList();
+    }
+
+    /// Returns the drives that must be searched before a volume counts as absent: the usable ones, and that of its
+    /// replica, unless the operator has given it up.
+    public List<Drive> drivesToSearch(VolumeRecord volume) {
+        Optional<Drive> own = driveOf(volume).filter(it -> !isLost(it) || !isRemoving(it));
+        return Stream.concat(own.stream(), usableDrives().stream()).distinct().toList();
+    }
+
+    /// Receives the catalog of a drive that has appeared.
+    void noteCatalog(Catalog found) {
+        HostRecord known = store.view().catalog().hosts().get(host());
+        if (found.version() > 0) {
+            accepted = true;
+        } else if (known != null && known.mode() == HostRecord.Mode.REMOVED) {
+            // A removed host joins again with a pool that has no catalog, as it would after a restart.
+            accepted = false;
         }
     }
 
-    private boolean hasBeenRemoved() {
-        HostRecord known = store.view().catalog().hosts().get(host);
-        return known != null && known.mode() == HostRecord.Mode.REMOVED;
-    }
-
-    /// Whether the pool is present, and the view has taken its catalog into account. Both become visible at once.
+    /// Whether a drive is present, and the view has taken its catalog into account.
     public boolean isPresent() {
-        Catalog found = saved;
-        return found != null && store.view().catalog().follows(found);
+        return drives().stream().anyMatch(Drive::isPresent);
     }
 
-    private boolean isHung() {
-        OptionalLong since = busySince;
-        return !examined || (since.isPresent() && Time.since(since.getAsLong()).compareTo(timeout) > 0);
+    /// Returns why no drive can be used; null if one can.
+    public @Nullable String fault() {
+        return bestDrives().getFirst().fault();
     }
 
-    /// Returns why the pool cannot be used, or cannot be written to; null if both work.
-    @Nullable
-    public String fault() {
-        return isHung() ? "cannot use its pool: " + HUNG : isPresent() ? loop.fault() : absence;
-    }
-
-    /// Whether the cluster has accepted this host, in this run or according to the saved catalog.
+    /// Whether the cluster has accepted this host, in this run or according to a saved catalog.
     boolean isAccepted() {
         return accepted;
     }
@@ -179,134 +236,104 @@ public final class HostPool implements AutoCloseable {
     void accept() {
         if (!accepted) {
             accepted = true;
-            loop.wake();
+            wake();
         }
     }
 
+    /// Returns the sum of the drives' space.
     public Pool.Space space() {
-        return space;
+        List<Pool.Space> all = bestDrives().stream().map(Drive::space).toList();
+        return new Pool.Space(
+                all.stream().mapToLong(Pool.Space::totalBytes).sum(),
+                all.stream().mapToLong(Pool.Space::freeBytes).sum());
     }
 
-    /// Measures the pool now.
-    Pool.Space measure() throws IOException, InterruptedException {
-        return use(pool::space, timeout);
+    /// Returns the [Drive#roundedFreeBytes] of the emptiest drive, because a replica must fit on one.
+    long roundedFreeBytes() {
+        return bestDrives().stream()
+                .filter(it -> !isRemoving(it))
+                .mapToLong(Drive::roundedFreeBytes)
+                .max()
+                .orElse(0);
+    }
+
+    /// Describes the drives, by ID.
+    ///
+    /// @param rounded whether the free space is that for a [Presence]
+    public Map<String, DriveReport> reports(boolean rounded) {
+        return drives().stream().collect(Collectors.toMap(Drive::id, it -> it.report(rounded)));
+    }
+
+    /// Runs a query on each drive, and returns the results by the drive's ID.
+    ///
+    /// @throws IOException if it fails on all
+    <T> Map<String, T> queryAll(Drive.Use<T> query) throws IOException, InterruptedException {
+        Map<String, T> results = new TreeMap<>();
+        IOException failure = null;
+        for (Drive drive : bestDrives()) {
+            try {
+                results.put(drive.id(), drive.query(query));
+            } catch (IOException e) {
+                failure = e;
+            }
+        }
+        if (results.isEmpty() && failure != null) {
+            throw failure;
+        }
+        return results;
     }
 
     public ExpectedWrites expectedWrites() {
         return expectedWrites;
     }
 
-    /// Measures the file system of a replica's file now, on the caller's thread.
-    public Pool.Space spaceAt(Path file) {
-        return pool.spaceAt(file);
-    }
-
-    /// Returns the free space to within about 10 %; 0 if the pool is too full for new replicas.
-    public long roundedFreeBytes() {
-        return roundedFreeBytes;
-    }
-
-    private <T> T use(Task.Work<T> work, Duration limit) throws IOException, InterruptedException {
-        if (!isPresent()) {
-            throw new IOException(absence);
-        }
-        return Task.onDisk(work).await(limit, HUNG);
-    }
-
-    public Optional<Pool.Replica> find(VolumeRecord volume) throws IOException, InterruptedException {
-        return use(() -> pool.find(volume), UNLIMITED);
-    }
-
     public long usedBytes(VolumeRecord volume) throws IOException, InterruptedException {
-        if (isHung()) {
-            throw new IOException(HUNG);
-        }
-        return use(() -> pool.usedBytes(volume), LIST_TIMEOUT);
+        Optional<Drive> drive = driveOf(volume);
+        return drive.isEmpty() ? 0 : drive.get().usedBytes(volume);
     }
 
-    /// Returns the image of a replica; empty if there is none, or it has only holes.
-    public Optional<Path> imageWithData(VolumeRecord volume) throws IOException, InterruptedException {
-        long bytes = usedBytes(volume);
-        return use(
-                () -> pool.find(volume)
-                        .filter(it -> bytes > 0 || pool.isAdopted(it))
-                        .map(Pool.Replica::image),
-                LIST_TIMEOUT);
-    }
-
-    /// Returns the space that a move of a replica would free; empty if there is none, or its image was adopted.
-    public Optional<Long> movableBytes(VolumeRecord volume) throws IOException, InterruptedException {
-        long bytes = usedBytes(volume);
-        return use(() -> pool.find(volume).filter(it -> !pool.isAdopted(it)).map(_ -> bytes), LIST_TIMEOUT);
-    }
-
-    /// Reads the lineage of a replica; empty if there is none, or it is incomplete or has no valid state.
-    public Optional<Lineage> lineage(VolumeRecord volume) throws IOException, InterruptedException {
-        Optional<Pool.Replica> replica = find(volume);
-        return replica.isEmpty()
-                ? Optional.empty()
-                : use(() -> StateFile.lineage(replica.get().state()), LIST_TIMEOUT);
-    }
-
-    public boolean isThin(VolumeRecord volume) throws IOException, InterruptedException {
-        return use(() -> pool.isThin(volume), UNLIMITED);
-    }
-
-    /// Creates a replica, or adopts the image that the volume's origin names for this host.
-    public Pool.Replica create(VolumeRecord volume) throws IOException, InterruptedException {
-        VolumeRecord.Origin origin = volume.origin();
-        VolumeRecord.Image image = origin == null ? null : origin.images().get(host);
-        return use(
-                () -> {
-                    // The saved catalog must describe every replica in the pool.
-                    if (!synchronise()) {
-                        throw new IOException(absence);
-                    }
-                    return image == null ? pool.create(volume) : pool.adopt(volume, image);
-                },
-                UNLIMITED);
-    }
-
-    /// Deletes the replica of a volume, unless the view is no longer current.
+    /// Deletes all copies of a volume, unless the view is no longer current.
     public void delete(VolumeRecord volume) throws IOException, InterruptedException {
-        boolean _ = use(
-                () -> {
-                    String fault = store.view().fault();
-                    if (fault != null) {
-                        throw new IOException(fault);
-                    }
-                    pool.delete(volume);
-                    return true;
-                },
-                UNLIMITED);
+        for (Drive drive : drivesToSearch(volume)) {
+            drive.delete(volume);
+        }
     }
 
-    /// Returns the location of each replica, by the ID of its volume. It waits for a limited time.
+    /// Returns the location of a replica of each volume, by the volume's ID. It waits for a limited time.
     public Map<String, String> list() throws IOException, InterruptedException {
-        if (isHung()) {
-            throw new IOException(HUNG);
+        Map<String, String> replicas = new TreeMap<>();
+        queryAll(Pool::list).values().forEach(replicas::putAll);
+        return replicas;
+    }
+
+    /// Returns the event files, with those on full drives last.
+    List<EventFile> eventFiles() throws IOException, InterruptedException {
+        List<EventFile> files = new ArrayList<>();
+        for (Drive drive : bestDrives()) {
+            if (drive.isPresent()) {
+                files.add(
+                        drive.space().isFull() ? files.size() : 0,
+                        new EventFile(drive.use(Pool::eventFile), drive::run));
+            }
         }
-        return use(pool::list, LIST_TIMEOUT);
+        return files;
     }
 
     /// Stops without saving the catalog.
     void crash() {
+        stopped = true;
         loop.stop();
-        if (!isHung()) {
-            loop.close();
-        }
+        opened.values().forEach(it -> it.loop().stop());
+        Loop.closeAll(opened.values().stream()
+                .filter(it -> !it.isHung())
+                .map(Drive::loop)
+                .toList());
     }
 
-    /// Stops, and saves the newest catalog unless the pool hangs.
+    /// Stops, and saves the newest catalog on each drive that does not hang.
     @Override
     public void close() {
         crash();
-        try {
-            boolean _ = !isHung() && use(this::synchronise, timeout);
-        } catch (IOException e) {
-            LOG.debug("the saved catalog was left as it is: {}", e.getMessage());
-        } catch (InterruptedException _) {
-            Thread.currentThread().interrupt();
-        }
+        drives().forEach(Drive::saveCatalog);
     }
 }

@@ -22,7 +22,7 @@ import dev.lockstep.cluster.catalog.Names;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.event.ClusterEvent;
 import dev.lockstep.cluster.event.EventLog;
-import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
@@ -74,7 +74,7 @@ public final class LocalHost implements AutoCloseable {
     private final Map<String, Long> failingSince = new ConcurrentHashMap<>();
 
     /// Connects to etcd, without waiting for it.
-    public LocalHost(HostConfig config, Pool storage, EtcdClient etcd, Nodes nodes, Network network) {
+    public LocalHost(HostConfig config, Storage storage, EtcdClient etcd, Nodes nodes, Network network) {
         this.config = config;
         this.nodes = nodes;
         store = new CatalogStore(etcd, config.name());
@@ -83,10 +83,9 @@ public final class LocalHost implements AutoCloseable {
         timeToLive =
                 Collections.max(List.of(LEASE_MIN, config.heartbeatTimeout().multipliedBy(LEASE_HEARTBEAT_TIMEOUTS)));
         lease = new HostLease(store, config.name(), timeToLive);
-        pool = new HostPool(storage, config.name(), store, timeToLive);
+        pool = new HostPool(storage, config, store, timeToLive);
         store.setPrecondition(confirmation::require);
-        events = new EventLog(
-                config.name(), () -> pool.isPresent() ? Optional.of(storage.eventFile()) : Optional.empty());
+        events = new EventLog(config.name(), pool::eventFiles);
     }
 
     /// Reads the saved catalog, and joins the cluster in the background. A host whose pool is missing or hangs only
@@ -159,8 +158,11 @@ public final class LocalHost implements AutoCloseable {
             long newer = stored.follows(catalog) ? 0 : Math.max(catalog.version(), stored.version() + 1);
             Links links = linkWatch.examine(view);
             Set<String> failed = new HashSet<>(failedVolumes(catalog));
+            failed.addAll(pool.lostVolumes());
             failed.addAll(linkWatch.cutOffVolumes(view));
-            lease.renew(new Presence(pool.roundedFreeBytes(), pool.fault(), failed, newer).withLinks(links));
+            lease.renew(new Presence(pool.roundedFreeBytes(), pool.fault(), failed, newer)
+                    .withLinks(links)
+                    .withDrives(pool.reports(true)));
         }
         return INTERVAL;
     }

@@ -5,6 +5,7 @@ import dev.lockstep.cluster.advice.Advice;
 import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.PoolUsage;
@@ -16,6 +17,8 @@ import dev.lockstep.colo.node.MemberNode;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.control.command.Command.Nothing;
 import java.io.IOException;
+import java.util.Collections;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -42,12 +45,15 @@ public final class ReplicaSpace {
     /// The result of `x-host-usage`.
     ///
     /// @param usedBytes the space that the host's replica takes; 0 if it has none
-    /// @param room the space of its pool
+    /// @param room the space of its emptiest drive
     /// @param expectedBytes what the pool's [ExpectedWrites] have yet to allocate, by the volume's ID
-    public record Usage(long usedBytes, Pool.Space room, Map<String, Long> expectedBytes) {
+    /// @param drives the space of each working drive, by ID
+    public record Usage(
+            long usedBytes, Pool.Space room, Map<String, Long> expectedBytes, Map<String, Pool.Space> drives) {
         public Usage {
             // Release 0.2.0-beta5 reports none.
             expectedBytes = Map.copyOf(Objects.requireNonNullElse(expectedBytes, Map.of()));
+            drives = Objects.requireNonNullElse(drives, Map.of(DriveRecord.FIRST, room));
         }
     }
 
@@ -75,7 +81,12 @@ public final class ReplicaSpace {
                 ? 0
                 : host.pool().usedBytes(volume);
         Map<String, Long> expected = host.pool().expectedWrites().remainingBytes(host.pool());
-        return new Usage(used, host.pool().measure(), expected);
+        Map<String, Pool.Space> drives = host.pool().queryAll(Pool::space);
+        return new Usage(
+                used,
+                Collections.max(drives.values(), Comparator.comparingLong(Pool.Space::freeBytes)),
+                expected,
+                drives);
     }
 
     private static PoolUsage measurePool(LocalHost host) throws InterruptedException {
@@ -85,7 +96,8 @@ public final class ReplicaSpace {
         for (VolumeRecord volume : host.view().catalog().volumes().values()) {
             boolean stays = volume.hosts().contains(host.name());
             try {
-                Optional<Long> movable = stays ? host.pool().movableBytes(volume) : Optional.empty();
+                Optional<Long> movable =
+                        stays ? host.pool().requireDrive(volume).movableBytes(volume) : Optional.empty();
                 if (movable.isPresent()) {
                     replicaBytes.put(volume.id(), movable.get());
                 } else if (volume.involves(host.name())) {
@@ -142,7 +154,8 @@ public final class ReplicaSpace {
                 view.membership(volume).map(Membership::minReplicas).orElse(0));
         List<String> full = volume.hosts().stream()
                 .filter(host -> Stream.ofNullable(reports.get(host))
-                        .anyMatch(report -> space(report).isFull()))
+                        .anyMatch(report ->
+                                report.spaceOf(view.catalog(), host, volume).isFull()))
                 .toList();
         Advice reserve = Advice.to(Action.USE_RESERVE).onVolume(volume.name());
         return Optional.of(

@@ -1,16 +1,22 @@
 package dev.lockstep.cluster.host;
 
 import dev.lockstep.block.text.Sizes;
+import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.colo.machine.Membership;
 import java.io.IOException;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Predicate;
 
@@ -42,11 +48,12 @@ public final class SpaceCheck {
         }
     }
 
-    private record Share(String host, VolumeRecord volume, long bytes) {}
+    private record Share(String host, String drive, VolumeRecord volume, long bytes) {}
 
     private final LocalHost local;
     private final Map<String, ReplicaSpace.Usage> pools;
     private final List<Share> shares = new ArrayList<>();
+    private String driveClass = "";
 
     private SpaceCheck(LocalHost local, Map<String, ReplicaSpace.Usage> pools) {
         this.local = local;
@@ -82,6 +89,12 @@ public final class SpaceCheck {
         return check;
     }
 
+    /// Sets the class of the volumes that the catalog does not have yet, and returns this check.
+    public SpaceCheck withClass(String next) {
+        driveClass = next;
+        return this;
+    }
+
     /// Whether a host has reported its space.
     public boolean knows(String host) {
         return pools.containsKey(host);
@@ -89,22 +102,13 @@ public final class SpaceCheck {
 
     /// Returns why a host cannot take some data of a volume, beside what has been added.
     public Optional<String> obstacle(String host, VolumeRecord volume, Kind kind, long dataBytes) {
-        ReplicaSpace.Usage pool = pools.get(host);
-        if (pool == null || pool.room().totalBytes() == 0 || dataBytes <= 0) {
+        Room drive = room(host, volume).orElse(null);
+        if (drive == null || drive.space().totalBytes() == 0 || dataBytes <= 0) {
             return Optional.empty();
         }
-        // What an earlier attempt has announced for the same volumes no longer counts.
-        Map<String, Long> others = new HashMap<>(pool.expectedBytes());
-        others.remove(volume.id());
-        long needed = kind.spaceBytes(dataBytes);
-        for (Share share : shares) {
-            if (share.host().equals(host)) {
-                others.remove(share.volume().id());
-                needed += share.bytes();
-            }
-        }
-        long expected = others.values().stream().mapToLong(it -> it).sum();
-        Pool.Space space = pool.room();
+        long needed = kind.spaceBytes(dataBytes) + drive.addedBytes();
+        long expected = drive.expectedBytes();
+        Pool.Space space = drive.space();
         long room = (kind == Kind.REVERT ? space.freeBytes() - space.reserveBytes() : space.copyBytes()) - expected;
         return needed <= room
                 ? Optional.empty()
@@ -116,10 +120,55 @@ public final class SpaceCheck {
                                 expected == 0 ? "" : " after the copies that are under way"));
     }
 
+    /// @param addedBytes what this check has counted on the drive
+    /// @param expectedBytes what other operations will write to it
+    private record Room(String drive, Pool.Space space, long addedBytes, long expectedBytes) {}
+
+    /// Returns the room on the drive of a host's replica, or for a new one on the emptiest drive of its class.
+    private Optional<Room> room(String host, VolumeRecord volume) {
+        ReplicaSpace.Usage pool = pools.get(host);
+        if (pool == null) {
+            return Optional.empty();
+        }
+        Catalog catalog = local.view().catalog();
+        String wanted = catalog.current(volume).isPresent()
+                ? VolumeSettings.of(catalog, volume).driveClass()
+                : driveClass;
+        Optional<DriveRecord> own = ReplicaDrive.of(catalog, host, volume);
+        return DriveRecord.of(catalog, host).stream()
+                .filter(it -> own.map(it::equals).orElse(it.accepts(wanted))
+                        && pool.drives().containsKey(it.id()))
+                .map(it -> room(catalog, it, pool, volume))
+                .max(Comparator.comparingLong(it -> it.space().copyBytes() - it.addedBytes() - it.expectedBytes()));
+    }
+
+    private Room room(Catalog catalog, DriveRecord drive, ReplicaSpace.Usage pool, VolumeRecord volume) {
+        Map<String, Long> others = new HashMap<>(pool.expectedBytes());
+        others.keySet()
+                .removeIf(id -> !ReplicaDrive.byId(catalog, drive.host(), id)
+                        .orElse(drive)
+                        .equals(drive));
+        // What an earlier attempt has announced for the same volumes no longer counts.
+        others.remove(volume.id());
+        long added = 0;
+        for (Share share : shares) {
+            if (share.host().equals(drive.host()) && share.drive().equals(drive.id())) {
+                others.remove(share.volume().id());
+                added += share.bytes();
+            }
+        }
+        return new Room(
+                drive.id(),
+                Objects.requireNonNull(pool.drives().get(drive.id())),
+                added,
+                others.values().stream().mapToLong(it -> it).sum());
+    }
+
     /// Counts some data of a volume on a host.
     public void add(String host, VolumeRecord volume, Kind kind, long dataBytes) {
-        if (dataBytes > 0 && knows(host)) {
-            shares.add(new Share(host, volume, kind.spaceBytes(dataBytes)));
+        if (dataBytes > 0) {
+            room(host, volume)
+                    .ifPresent(it -> shares.add(new Share(host, it.drive(), volume, kind.spaceBytes(dataBytes))));
         }
     }
 
@@ -134,7 +183,7 @@ public final class SpaceCheck {
 
     /// Returns a check that continues from this one without changing it.
     public SpaceCheck copy() {
-        SpaceCheck copy = new SpaceCheck(local, pools);
+        SpaceCheck copy = new SpaceCheck(local, pools).withClass(driveClass);
         copy.shares.addAll(shares);
         return copy;
     }

@@ -4,12 +4,14 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.plan.Reachability.Cost;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.Predicate;
@@ -79,7 +81,9 @@ public final class ReplicaRules {
             return Optional.empty();
         }
         if (!node.primary()) {
-            return isHeir(view, lost, self, node.membership()) ? Optional.of(new Step.Promote()) : Optional.empty();
+            return isHeir(view, lost, self, volume, node.membership())
+                    ? Optional.of(new Step.Promote())
+                    : Optional.empty();
         }
         if (node.sizeBytes() < volume.sizeBytes()) {
             return Optional.of(new Step.Grow(volume.sizeBytes()));
@@ -118,12 +122,18 @@ public final class ReplicaRules {
 
     /// Members elect a primary only while enough of them are running to accept writes. If too many stay lost,
     /// a survivor must take the role, because only a primary can rebuild the others.
-    private static boolean isHeir(ClusterView view, Set<String> lost, String self, Membership membership) {
+    private static boolean isHeir(
+            ClusterView view, Set<String> lost, String self, VolumeRecord volume, Membership membership) {
         // A volume without its third replica does not wait, because only a primary can add a host that returns.
         boolean needsAll = membership.minReplicas()
                 == membership.members().size() - membership.newcomers().size();
-        Predicate<String> gone =
-                host -> lost.contains(host) || view.isRemoved(host) || (needsAll && !view.isOnline(host));
+        Predicate<String> gone = host -> lost.contains(host)
+                || view.isRemoved(host)
+                || (needsAll && !view.isOnline(host))
+                || (view.hasDriveFault(host, volume)
+                        && Objects.requireNonNull(view.online().get(host))
+                                .failedVolumes()
+                                .contains(volume.id()));
         return membership.inSync().contains(self)
                 && (gone.test(membership.primary()) || membership.primary().equals(self))
                 && membership.members().stream()
@@ -197,6 +207,10 @@ public final class ReplicaRules {
                 || !view.isWorking(writer, volume)
                 || presence == null
                 || presence.freeBytes() == 0
+                || ReplicaDrive.of(view.catalog(), writer, volume)
+                        .flatMap(view::driveReport)
+                        .filter(it -> it.freeBytes() == 0)
+                        .isPresent()
                 || view.differingBytes(volume) > 0) {
             return false;
         }

@@ -12,6 +12,7 @@ import dev.lockstep.cluster.event.CommandEvents;
 import dev.lockstep.cluster.guest.GuestHost;
 import dev.lockstep.cluster.guest.GuestService;
 import dev.lockstep.cluster.guest.Libvirt;
+import dev.lockstep.cluster.host.DriveCommands;
 import dev.lockstep.cluster.host.HostEvents;
 import dev.lockstep.cluster.host.IoSampler;
 import dev.lockstep.cluster.host.LocalHost;
@@ -86,7 +87,7 @@ public final class ClusterService implements AutoCloseable {
 
     private ClusterService(HostConfig config, Environment environment) {
         nodes = environment.nodes();
-        host = new LocalHost(config, environment.pool(), environment.etcd(), nodes, environment.network());
+        host = new LocalHost(config, environment.storage(), environment.etcd(), nodes, environment.network());
         keys = new LocalKeys(host);
         planning = new Planning(host);
         rebalancer = new Rebalancer(host);
@@ -111,8 +112,7 @@ public final class ClusterService implements AutoCloseable {
                 config.name(), host.store(), guests::definitions, SnapshotService::construction, host.events()::record);
         SnapshotHost snapshotHost = new SnapshotHost(host, nodes, host.peers());
         snapshots = new SnapshotService(snapshotHost, guests, scheduler);
-        backups = new BackupService(
-                snapshotHost, snapshots, scheduler, config.pool().resolve("backup-destinations"));
+        backups = new BackupService(snapshotHost, snapshots, scheduler);
     }
 
     /// Starts the service, and returns when it listens.
@@ -143,6 +143,8 @@ public final class ClusterService implements AutoCloseable {
         register(new StatusCommands(host, etcd, planning, workers, guests, snapshots, scheduler, keys).commands());
         register(new HostCommands(host, etcd, guests.evacuation()).commands());
         register(new CatalogCommands(host).commands());
+        DriveCommands drives = new DriveCommands(host);
+        register(drives.commands());
         register(workers.commands());
         register(keys.commands());
         register(new KeyRotation(host, keys).commands());
@@ -178,6 +180,7 @@ public final class ClusterService implements AutoCloseable {
         follow("planner", planning);
         follow("rebalancing", rebalancer);
         creation.start();
+        follow("drives", drives);
         follow("scrub", scrubber);
         follow("repairs", host.repairs());
         guests.start();

@@ -5,8 +5,8 @@ import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.claim.MountServerLink;
 import dev.lockstep.cluster.guest.Libvirt;
-import dev.lockstep.cluster.pool.DirectoryPool;
-import dev.lockstep.cluster.pool.Pool;
+import dev.lockstep.cluster.pool.Storage;
+import dev.lockstep.cluster.setup.SystemServices;
 import dev.lockstep.colo.PairTls;
 import dev.lockstep.colo.arbiter.EtcdClient;
 import dev.lockstep.colo.node.NodeHost;
@@ -20,7 +20,7 @@ import java.io.IOException;
 /// @param processors the number of processors that the service may use
 /// @hidden
 public record Environment(
-        Pool pool,
+        Storage storage,
         EtcdClient etcd,
         Nodes nodes,
         Network network,
@@ -40,7 +40,7 @@ public record Environment(
                     config.insecure(),
                     config.etcd()));
             return new Environment(
-                    new DirectoryPool(config.pool(), config.name()),
+                    Storage.of(config.name(), SystemServices.driveList(config)),
                     etcd,
                     nodes,
                     Network.of(config.tls()),

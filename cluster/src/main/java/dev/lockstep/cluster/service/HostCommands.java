@@ -6,6 +6,7 @@ import dev.lockstep.cluster.ClusterCalls.Remove;
 import dev.lockstep.cluster.EtcdMember;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RepairRecord;
 import dev.lockstep.cluster.catalog.VolumeClaim;
@@ -53,7 +54,11 @@ record HostCommands(LocalHost host, EtcdMembers etcd, Evacuation guests) {
             check.require(view);
             CatalogEdit edit = new CatalogEdit().put(before.withMode(mode));
             // A host that joins under the name has another pool.
-            return mode == HostRecord.Mode.REMOVED ? edit.delete(RepairRecord.key(name)) : edit;
+            if (mode == HostRecord.Mode.REMOVED) {
+                edit.delete(RepairRecord.key(name));
+                DriveRecord.recorded(view.catalog(), name).forEach(it -> edit.delete(it.key()));
+            }
+            return edit;
         });
     }
 

@@ -194,6 +194,8 @@ public final class HostSetup {
         files.createDirectory(config.pool());
         List<Path> before = entries(config.pool());
         ClusterSetup.prepare(config);
+        // The drives of an earlier cluster would bring its catalog back. This cluster's catalog names its own.
+        Files.deleteIfExists(SystemServices.driveList(config));
         List<Path> added = entries(config.pool()).stream()
                 .filter(entry -> !before.contains(entry))
                 .toList();

@@ -2,6 +2,8 @@ package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.text.TextFile;
 import dev.lockstep.cluster.EtcdMember;
+import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;
 import java.io.IOException;
@@ -35,6 +37,16 @@ public final class SystemServices {
     /// Returns whether the host with this directory of configuration files runs under systemd.
     public static boolean manages(Path directory) {
         return directory.equals(CONFIGURATION);
+    }
+
+    /// Returns the file in which a host's service lists its drives.
+    public static Path driveList(HostConfig config) {
+        HostKeys keys = config.keys();
+        Path directory = (keys == null ? config.pool() : keys.files().keyFile())
+                .toAbsolutePath()
+                .resolve("..")
+                .normalize();
+        return (manages(directory) ? DATA : directory).resolve(config.name() + ".drives");
     }
 
     /// Returns the files of a host's keys.

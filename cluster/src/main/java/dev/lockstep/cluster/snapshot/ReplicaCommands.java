@@ -7,6 +7,7 @@ import dev.lockstep.block.graph.Gate;
 import dev.lockstep.block.journal.LostClusters;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.host.Drive;
 import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Changes;
@@ -135,13 +136,11 @@ record ReplicaCommands(SnapshotHost host) {
             throws IOException, InterruptedException {
         ReplicaSnapshots.RevertNeeds needs =
                 replica(query.volume()).revertNeeds(Nonce.parse(query.id()), query.verify());
-        Pool.Replica files = host.local()
-                .pool()
-                .find(host.store().view().catalog().select(query.volume()))
-                .orElseThrow(() -> new IOException("its replica has been deleted"));
+        VolumeRecord volume = host.store().view().catalog().select(query.volume());
+        Drive drive = host.local().pool().requireDrive(volume);
+        Pool.Replica files = drive.find(volume).orElseThrow(() -> new IOException("its replica has been deleted"));
         return new SnapshotCalls.RevertRoom(
-                needs,
-                Task.onDisk(() -> host.local().pool().spaceAt(files.state())).await());
+                needs, Task.onDisk(() -> drive.spaceAt(files.state())).await());
     }
 
     /// It throws for any failure that may pass.

@@ -4,6 +4,7 @@ import dev.lockstep.cluster.VolumeCopies.Copy;
 import dev.lockstep.cluster.VolumeCopies.Data;
 import dev.lockstep.cluster.VolumeStatus;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.snapshot.Copies;
@@ -31,6 +32,12 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
         DELETE,
         /// Its host replaces it with an empty one, because it has failed.
         REBUILD,
+        /// Its host stops it although it works, and builds a new one on another drive.
+        RELOCATE,
+        /// Its host builds a new one on another drive, because it or its drive has failed.
+        REPLACE,
+        /// Its host deletes it, because the host's replica is now on another drive.
+        SUPERSEDE,
         /// Its host is removed from the cluster.
         ABANDON
     }
@@ -66,7 +73,7 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                 .or(() -> snapshots(host, disposal))
                 .or(() -> difference().filter(_ -> mayBeRight(host, disposal)))
                 .or(() -> comparison(finding).filter(_ -> needsComparison(host, disposal)))
-                .or(() -> blocks(host));
+                .or(() -> blocks(host, disposal));
     }
 
     /// Returns why a host may not be removed from the cluster, even with force.
@@ -163,10 +170,26 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                                 .formatted(other, volume.name())));
             }
         }
-        return Optional.of(new Objection(
-                Ground.REDUNDANCY,
+        return Optional.of(new Objection(Ground.REDUNDANCY, lackOfCopies(host, disposal)));
+    }
+
+    private String lackOfCopies(String host, Disposal disposal) {
+        return switch (disposal) {
+            case RELOCATE ->
+                volume.replicas() == 1
+                        ? "it is the only replica of %s, and no other host can take it; add a host or a drive on another host"
+                                .formatted(volume.name())
+                        : "the other replicas of %s must all be in sync on active hosts; see `lockstep volume status %1$s`"
+                                .formatted(volume.name());
+            case SUPERSEDE ->
+                "too few replicas of %s are in sync; see `lockstep volume status %1$s`".formatted(volume.name());
+            case REPLACE ->
+                "it may be the only current copy of %s; repair the drive, see `lockstep volume recover %1$s`, or delete the volume"
+                        .formatted(volume.name());
+            case DISMISS, DELETE, REBUILD, ABANDON ->
                 "it may have the only current copy of the volume %s; see `lockstep volume recover %1$s`, run `lockstep cluster drain %2$s --replicas`, or delete the volume"
-                        .formatted(volume.name(), host)));
+                        .formatted(volume.name(), host);
+        };
     }
 
     private boolean areOthersEnough(String host, Disposal disposal) {
@@ -183,8 +206,17 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                         && record.filter(it ->
                                         others >= it.minimum() && !it.inSync().contains(host))
                                 .isPresent();
+            case RELOCATE ->
+                others >= volume.replicas() - 1
+                        && record.filter(it ->
+                                        others >= it.minimum() && it.revertTo().isEmpty())
+                                .isPresent()
+                        && inSync().stream()
+                                .allMatch(it -> it.equals(host)
+                                        || (view.mode(it) == HostRecord.Mode.ACTIVE && view.isWorking(it, volume)));
+            case SUPERSEDE -> inSync().contains(host) && inSync().size() >= volume.replicas();
             // The in-sync set does not shrink below the minimum, so it may name replicas that no longer exist.
-            case ABANDON ->
+            case REPLACE, ABANDON ->
                 !view.needs(host, volume)
                         || view.membership(volume).stream()
                                 .flatMap(it -> it.inSync().stream())
@@ -204,11 +236,11 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
     private Optional<Objection> snapshots(String host, Disposal disposal) {
         Copies copies = new Copies(view, reports);
         return switch (disposal) {
-            case DISMISS, DELETE ->
+            case DISMISS, DELETE, RELOCATE, SUPERSEDE ->
                 Optional.of(copies.lacking(volume))
                         .filter(it -> !it.isEmpty())
                         .flatMap(it -> data("the other hosts do not have %s yet".formatted(Copies.names(it))));
-            case REBUILD, ABANDON ->
+            case REBUILD, REPLACE, ABANDON ->
                 Optional.of(copies.fewerThan(1, volume, it -> !it.equals(host)))
                         .filter(it -> !it.isEmpty())
                         .flatMap(it -> data(
@@ -224,9 +256,9 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
                 && !isNewcomer(host)
                 && inSync().stream().allMatch(it -> integrity(it).isPresent());
         return switch (disposal) {
-            case DISMISS -> leavesOne || inSync().contains(host);
+            case DISMISS, RELOCATE -> leavesOne || inSync().contains(host);
             case REBUILD -> leavesOne;
-            case DELETE, ABANDON -> false;
+            case DELETE, REPLACE, SUPERSEDE, ABANDON -> false;
         };
     }
 
@@ -236,14 +268,14 @@ public record DeletionRule(ClusterView view, VolumeRecord volume, Map<String, Ho
     }
 
     /// A copy may have any block that it has not reported as lost.
-    private Optional<Objection> blocks(String host) {
+    private Optional<Objection> blocks(String host, Disposal disposal) {
         boolean needed = !isNewcomer(host)
                 && view.membership(volume).stream()
                         .flatMap(it -> it.inSync().stream())
                         .flatMap(other -> integrity(other).stream())
                         .anyMatch(other -> other.lostBytes() > 0
                                 && integrity(host)
-                                        .filter(own -> own.lacksAllLostIn(other))
+                                        .filter(own -> disposal != Disposal.SUPERSEDE && own.lacksAllLostIn(other))
                                         .isEmpty());
         return data("it may have the last good copy of blocks that the other replicas of %s have lost; see `lockstep volume status %1$s`"
                         .formatted(volume.name()))

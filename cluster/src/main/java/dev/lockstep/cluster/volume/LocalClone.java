@@ -75,7 +75,7 @@ final class LocalClone implements AutoCloseable {
             return INTERVAL;
         }
         if (overlay.isAttached()) {
-            if (host.pool().space().copyBytes() == 0) {
+            if (host.pool().requireDrive(volume).space().copyBytes() == 0) {
                 throw new IOException("its pool has no space; add space, or run `lockstep volume move`");
             }
             if (!overlay.fill(host.nodes()::awaitRebuildLimit)) {

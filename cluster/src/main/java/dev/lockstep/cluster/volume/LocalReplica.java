@@ -3,6 +3,8 @@ package dev.lockstep.cluster.volume;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
+import dev.lockstep.cluster.host.Drive;
+import dev.lockstep.cluster.host.DriveChoice;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ReplicaSpace;
@@ -12,6 +14,7 @@ import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.runtime.Backoff;
 import dev.lockstep.cluster.runtime.Deadline;
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.colo.Status;
 import dev.lockstep.colo.machine.DiskState;
@@ -45,6 +48,7 @@ import org.slf4j.LoggerFactory;
 final class LocalReplica {
     private static final Duration RESTART_MIN = Duration.ofSeconds(2);
     private static final Duration RESTART_MAX = Duration.ofSeconds(30);
+    private static final Duration STOP_POLL_INTERVAL = Duration.ofSeconds(1);
     private static final Duration START_MAX = Duration.ofSeconds(30);
     private static final Duration IMAGE_CHECK_INTERVAL = Duration.ofSeconds(10);
     private static final String NO_SPACE =
@@ -65,6 +69,9 @@ final class LocalReplica {
     private volatile @Nullable String statelessImage;
 
     private boolean started;
+
+    /// The drive of the last start; null after a stop.
+    private @Nullable Drive startedOn;
 
     /// The [Time#nanos] of the first failure since the replica was last in sync.
     private OptionalLong failingSince = OptionalLong.empty();
@@ -132,6 +139,19 @@ final class LocalReplica {
         return lacksState ? statelessImage : null;
     }
 
+    boolean isUpToDate() {
+        return failure() == null
+                && nodes.replica(name)
+                        .flatMap(MemberNode::copyStatus)
+                        .filter(it -> it.disk() == DiskState.UP_TO_DATE)
+                        .isPresent();
+    }
+
+    /// Lets the next [#keepRunning] restart a replica that has failed.
+    void retry() {
+        nextRestart = Deadline.after(Duration.ZERO);
+    }
+
     boolean isStarted() {
         return started;
     }
@@ -141,7 +161,7 @@ final class LocalReplica {
     Optional<MemberNode> keepRunning(VolumeRecord volume, List<Member> members) throws InterruptedException {
         long now = Time.nanos();
         try {
-            if (failure == null && started) {
+            if (failure == null && started && host.pool().driveOf(volume).equals(Optional.ofNullable(startedOn))) {
                 check(volume);
             } else if (failure == null || nextRestart.hasPassed()) {
                 // A start on a hung disk does not return.
@@ -171,24 +191,32 @@ final class LocalReplica {
         started = false;
         stopNode();
         integrity.reset();
-        Optional<Pool.Replica> found = host.pool().find(volume);
-        statelessImage = found.isPresent() && host.pool().lineage(volume).isEmpty()
-                ? host.pool().imageWithData(volume).map(Path::toString).orElse(null)
+        if (host.pool().driveOf(volume).isEmpty()
+                && !volume.hosts().contains(host.name())
+                && host.pool().usableDrives().stream().noneMatch(it -> it.holds(volume))) {
+            failure = null;
+            return;
+        }
+        Drive drive = new DriveChoice(host).place(volume);
+        startedOn = drive;
+        Optional<Pool.Replica> found = drive.find(volume);
+        statelessImage = found.isPresent() && drive.lineage(volume).isEmpty()
+                ? drive.imageWithData(volume).map(Path::toString).orElse(null)
                 : null;
         if (found.isPresent() || volume.hosts().contains(host.name())) {
             if (found.isEmpty()) {
                 SpaceCheck.requireReplica(host, host.view(), volume, host.name())
                         .announce();
             }
-            Pool.Replica files = found.isPresent() ? found.get() : host.pool().create(volume);
+            Pool.Replica files = found.isPresent() ? found.get() : drive.create(volume);
             // A volume has a limited number of members, and the list must have this host.
             List<Member> listed = members.stream()
                     .filter(it ->
                             it.name().equals(host.name()) || volume.hosts().contains(it.name()))
                     .toList();
-            boolean isThin = host.pool().isThin(volume);
+            boolean isThin = drive.isThin(volume);
             Reserve kept = new Reserve(
-                    () -> spaceAt(volume, files.image()),
+                    () -> spaceAt(drive, volume, files.image()),
                     () -> ReplicaSpace.purpose(host.view(), host.name(), volume, nodes.replica(name)));
             reserve = kept;
             nodes.startReplica(new Nodes.Setup(
@@ -198,7 +226,7 @@ final class LocalReplica {
                     files.format(),
                     files.state(),
                     clones.open(volume, files, kept::guard),
-                    kept.guardSnapshots(() -> spaceAt(volume, files.state()), this::mayUseRedoLog),
+                    kept.guardSnapshots(() -> spaceAt(drive, volume, files.state()), this::mayUseRedoLog),
                     disk -> isThin ? kept.guard(disk) : disk,
                     host.config().heartbeatTimeout()));
             clones.find(name).ifPresent(LocalClone::start);
@@ -213,8 +241,8 @@ final class LocalReplica {
                 && clones.find(name).filter(LocalClone::isAttached).isEmpty();
     }
 
-    private Pool.Space spaceAt(VolumeRecord volume, Path file) {
-        return host.pool().expectedWrites().available(volume, host.pool().spaceAt(file));
+    private Pool.Space spaceAt(Drive drive, VolumeRecord volume, Path file) {
+        return host.pool().expectedWrites().available(volume, drive.spaceAt(file));
     }
 
     private void check(VolumeRecord volume) throws IOException, InterruptedException {
@@ -238,7 +266,8 @@ final class LocalReplica {
             if (nextImageCheck.hasPassed()
                     && node.membership().filter(it -> it.inSync().size() > 1).isPresent()) {
                 nextImageCheck = Deadline.after(IMAGE_CHECK_INTERVAL);
-                if (host.pool().find(volume).isEmpty()) {
+                Drive drive = host.pool().requireDrive(volume);
+                if (!drive.isUnresponsive() && drive.find(volume).isEmpty()) {
                     throw new IOException("its image has been deleted");
                 }
             }
@@ -246,21 +275,42 @@ final class LocalReplica {
     }
 
     /// Stops the replica, if it runs. The name stays attached.
-    void stop(VolumeRecord volume) throws IOException {
+    void stop(VolumeRecord volume) throws IOException, InterruptedException {
         forget(volume);
         stopNode();
     }
 
-    private void stopNode() throws IOException {
+    private void stopNode() throws IOException, InterruptedException {
         var _ = integrity.sample();
-        clones.stop(name, () -> nodes.stopReplica(name));
+        end(() -> clones.stop(name, () -> nodes.stopReplica(name)));
     }
 
     /// Stops the replica, if it runs, and disconnects the volume's clients.
-    void detach(VolumeRecord volume) throws IOException {
+    void detach(VolumeRecord volume) throws IOException, InterruptedException {
         forget(volume);
-        clones.stop(name, () -> nodes.detach(name));
+        end(() -> clones.stop(name, () -> nodes.detach(name)));
         integrity.reset();
+    }
+
+    /// Runs a stop of the node, and gives the node up if its drive hangs.
+    private void end(Task.Action stop) throws IOException, InterruptedException {
+        Drive drive = startedOn;
+        startedOn = null;
+        if (drive == null) {
+            stop.run();
+            return;
+        }
+        Task<Boolean> stopping = Task.start(name, () -> {
+            stop.run();
+            return true;
+        });
+        while (!stopping.join(STOP_POLL_INTERVAL)) {
+            if (drive.isUnresponsive()) {
+                nodes.abandonReplica(name);
+                return;
+            }
+        }
+        boolean _ = stopping.await();
     }
 
     private void forget(VolumeRecord volume) {

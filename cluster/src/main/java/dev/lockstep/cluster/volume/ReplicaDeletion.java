@@ -5,11 +5,13 @@ import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.event.ClusterEvent;
+import dev.lockstep.cluster.host.Drive;
 import dev.lockstep.cluster.host.HostCalls;
 import dev.lockstep.cluster.host.HostReport;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.host.ReplicaSpace;
 import dev.lockstep.cluster.plan.RebuildRules;
+import dev.lockstep.cluster.pool.Pool;
 import dev.lockstep.cluster.status.DeletionRule;
 import dev.lockstep.cluster.status.DeletionRule.Disposal;
 import dev.lockstep.cluster.status.DeletionRule.Finding;
@@ -18,12 +20,15 @@ import dev.lockstep.cluster.status.DeletionRule.Objection;
 import dev.lockstep.colo.machine.Lineage;
 import dev.lockstep.control.command.Command;
 import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/// Deletes this host's surplus or failed replica of a volume, if the [DeletionRule] allows that. Used only by the
+/// Deletes this host's surplus, failed or superseded copy of a volume, if the [DeletionRule] allows that. Used only by
+/// the
 /// volume's worker.
 ///
 /// @hidden
@@ -51,6 +56,7 @@ public final class ReplicaDeletion {
         return LINEAGE.serve(query -> {
             VolumeRecord volume = host.view().volume(query.name());
             return host.pool()
+                    .requireDrive(volume)
                     .lineage(volume)
                     .filter(_ -> volume.id().equals(query.id()))
                     .orElseThrow(() -> new IOException("this host has no complete replica of that volume"));
@@ -62,11 +68,17 @@ public final class ReplicaDeletion {
         if (!view.isCurrent()) {
             return false;
         }
-        if (host.pool().find(volume).isPresent()) {
+        List<Drive> searched = host.pool().drivesToSearch(volume);
+        List<Drive> holders = holders(volume, searched);
+        if (!holders.isEmpty()
+                || host.pool()
+                        .driveOf(volume)
+                        .filter(it -> !searched.contains(it))
+                        .isPresent()) {
             if (view.membership(volume)
                             .filter(it -> it.inSync().size() >= volume.replicas())
                             .isEmpty()
-                    || !isPermitted(view, volume, Disposal.DELETE)) {
+                    || !isPermitted(view, volume, Disposal.DELETE, holders)) {
                 return false;
             }
             LOG.info(
@@ -74,21 +86,57 @@ public final class ReplicaDeletion {
                     volume.name(),
                     String.join(", ", volume.hosts()));
         }
-        host.pool().delete(volume);
+        for (Drive drive : searched) {
+            drive.delete(volume);
+        }
         return true;
+    }
+
+    private static List<Drive> holders(VolumeRecord volume, List<Drive> drives)
+            throws IOException, InterruptedException {
+        List<Drive> holders = new ArrayList<>();
+        for (Drive drive : drives) {
+            if (drive.find(volume).isPresent()) {
+                holders.add(drive);
+            }
+        }
+        return holders;
+    }
+
+    /// Deletes the copies on drives that the replica has left, and returns whether they are gone.
+    boolean deleteOldCopies(ClusterView view, VolumeRecord volume, List<Drive> drives)
+            throws IOException, InterruptedException {
+        for (Drive drive : drives) {
+            if (drive.find(volume).isPresent() && !isPermitted(view, volume, Disposal.SUPERSEDE, List.of(drive))) {
+                return false;
+            }
+            drive.delete(volume);
+        }
+        return true;
+    }
+
+    boolean isRebuildDue(ClusterView view, VolumeRecord volume) {
+        return RebuildRules.isDue(view, host.name(), volume, replica.failingFor(), rebuilds);
+    }
+
+    /// Lengthens the delay before the next rebuild.
+    void countRebuild() {
+        rebuilds++;
     }
 
     /// Deletes the failed replica when [RebuildRules] calls for that. The worker then creates an empty one, which the
     /// primary resynchronises. On a full pool that would cure nothing.
     void rebuildInPlace(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
-        if (host.pool().fault() != null
-                || host.pool().roundedFreeBytes() == 0
-                || !RebuildRules.isDue(view, host.name(), volume, replica.failingFor(), rebuilds)
-                || host.pool().find(volume).isEmpty()) {
+        Drive drive = host.pool().driveOf(volume).orElse(null);
+        if (drive == null
+                || !drive.isUsable()
+                || drive.roundedFreeBytes() == 0
+                || !isRebuildDue(view, volume)
+                || drive.find(volume).isEmpty()) {
             forgetVerification();
             return;
         }
-        if (!isPermitted(view, volume, Disposal.REBUILD)) {
+        if (!isPermitted(view, volume, Disposal.REBUILD, List.of(drive))) {
             return;
         }
         forgetVerification();
@@ -96,17 +144,18 @@ public final class ReplicaDeletion {
         host.record(ClusterEvent.of("rebuild", "rebuilding the failed replica on %s in place".formatted(host.name()))
                 .onVolume(volume.name()));
         replica.stop(volume);
-        host.pool().delete(volume);
-        rebuilds++;
+        drive.delete(volume);
+        countRebuild();
     }
 
-    private void forgetVerification() {
+    void forgetVerification() {
         verifiedBytes = 0;
         verified = false;
     }
 
     /// Runs one step on the primary. The damage that it finds reaches the rule in the next reports.
-    private void continueVerification(VolumeRecord volume, String primary) throws IOException, InterruptedException {
+    void continueVerification(ClusterView view, VolumeRecord volume) throws IOException, InterruptedException {
+        String primary = view.membership(volume).orElseThrow().primary();
         VolumeCalls.Compared step = host.peers()
                 .call(primary, VerifyCommands.CHECK, new VerifyCommands.Check(volume.selector(), verifiedBytes));
         verifiedBytes = step.endBytes();
@@ -114,38 +163,47 @@ public final class ReplicaDeletion {
     }
 
     /// @throws IOException if the replica may have data that the others lack, so that the status reports that
-    private boolean isPermitted(ClusterView view, VolumeRecord volume, Disposal disposal)
+    private boolean isPermitted(ClusterView view, VolumeRecord volume, Disposal disposal, List<Drive> holders)
             throws IOException, InterruptedException {
-        Map<String, HostReport> reports = HostCalls.replicaReports(host, view, volume);
-        Finding finding = hasDiverged(volume, HostReport.primary(reports.values(), view, volume))
-                ? Finding.DIVERGED
-                : verified ? Finding.EQUAL : Finding.NONE;
-        ClusterView latest = host.store().refresh();
-        if (!volume.equals(latest.catalog().volumes().get(volume.name()))
-                || !latest.membership(volume).equals(view.membership(volume))) {
-            return false;
-        }
-        Optional<Objection> objection =
-                new DeletionRule(latest, volume, reports).objection(host.name(), disposal, finding);
+        Optional<Objection> objection = objection(view, volume, disposal, holders);
         if (objection.isPresent() && objection.get().ground() == Ground.DATA) {
+            Optional<Pool.Replica> kept =
+                    holders.isEmpty() ? Optional.empty() : holders.getFirst().find(volume);
             throw new IOException("the %s replica %s is kept, because %s"
                     .formatted(
-                            disposal == Disposal.DELETE ? "surplus" : "failed",
-                            host.pool()
-                                    .find(volume)
-                                    .map(it -> it.image().toString())
-                                    .orElse(volume.name()),
+                            disposal == Disposal.REBUILD ? "failed" : "surplus",
+                            kept.map(it -> it.image().toString()).orElse(volume.name()),
                             objection.get().text()));
         }
         if (objection.isPresent() && objection.get().ground() == Ground.UNCOMPARED) {
-            continueVerification(volume, latest.membership(volume).orElseThrow().primary());
+            continueVerification(view, volume);
         }
         return objection.isEmpty();
     }
 
-    private boolean hasDiverged(VolumeRecord volume, Optional<HostReport.NodeReport> primary)
+    /// Applies the rule to new reports.
+    ///
+    /// @param holders the drives whose copies would be deleted
+    Optional<Objection> objection(ClusterView view, VolumeRecord volume, Disposal disposal, List<Drive> holders)
             throws IOException, InterruptedException {
-        Optional<Lineage> own = host.pool().lineage(volume).filter(it -> it.stamp() != 0);
+        Map<String, HostReport> reports = HostCalls.replicaReports(host, view, volume);
+        Finding finding = verified ? Finding.EQUAL : Finding.NONE;
+        for (Drive drive : holders) {
+            if (hasDiverged(drive, volume, HostReport.primary(reports.values(), view, volume))) {
+                finding = Finding.DIVERGED;
+            }
+        }
+        ClusterView latest = host.store().refresh();
+        if (!volume.equals(latest.catalog().volumes().get(volume.name()))
+                || !latest.membership(volume).equals(view.membership(volume))) {
+            return Optional.of(new Objection(Ground.REDUNDANCY, "the members of the volume are changing"));
+        }
+        return new DeletionRule(latest, volume, reports).objection(host.name(), disposal, finding);
+    }
+
+    private boolean hasDiverged(Drive drive, VolumeRecord volume, Optional<HostReport.NodeReport> primary)
+            throws IOException, InterruptedException {
+        Optional<Lineage> own = drive.lineage(volume).filter(it -> it.stamp() != 0);
         // A primary of release 0.2.0-beta3 reports neither its copy nor its lineage.
         if (own.isEmpty() || primary.isEmpty() || primary.get().copy() == null) {
             return false;

@@ -19,7 +19,6 @@ import dev.lockstep.cluster.pool.Reserve;
 import dev.lockstep.cluster.runtime.Loop;
 import dev.lockstep.colo.Side;
 import dev.lockstep.colo.link.VolumeIdentity;
-import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.FailoverTo;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
@@ -59,6 +58,7 @@ public final class VolumeWorker {
     private final StartQueue starts;
     private final LocalReplica replica;
     private final ReplicaDeletion deletion;
+    private final DriveMove driveMove;
     private final MemberChanges changes;
     private final WriterFollowing following;
     private final ReaderFollowing readers;
@@ -90,6 +90,7 @@ public final class VolumeWorker {
         this.starts = starts;
         replica = new LocalReplica(name, host, clones);
         deletion = new ReplicaDeletion(host, replica);
+        driveMove = new DriveMove(host, replica, deletion);
         changes = new MemberChanges(host, scrubber);
         following = new WriterFollowing(name, host);
         readers = new ReaderFollowing(name, host);
@@ -120,7 +121,10 @@ public final class VolumeWorker {
         }
         boolean follows = volume != null && following.sample(view, volume);
         boolean surveys = volume != null && readers.sample(view, volume);
-        if (replica.integrity().hasChanged() || follows || surveys) {
+        if (replica.integrity().hasChanged()
+                || follows
+                || surveys
+                || (volume != null && driveMove.hasWork(view, volume))) {
             wake();
         }
     }
@@ -139,12 +143,7 @@ public final class VolumeWorker {
 
     /// Whether the replica has neither failed nor become up to date. It does not block.
     boolean isStarting() {
-        return replica.failure() == null
-                && host.nodes()
-                        .replica(name)
-                        .flatMap(MemberNode::copyStatus)
-                        .filter(it -> it.disk() == DiskState.UP_TO_DATE)
-                        .isEmpty();
+        return replica.failure() == null && !replica.isUpToDate();
     }
 
     /// Returns the reserve of the running replica. It does not block.
@@ -176,6 +175,7 @@ public final class VolumeWorker {
                         replica.failure(),
                         Optional.ofNullable(failure)
                                 .map(Loop::describe)
+                                .or(() -> Optional.ofNullable(driveMove.obstacle()))
                                 .or(() -> Optional.ofNullable(replica.damage()))
                                 .or(replica::cloneProgress)
                                 .orElse(null),
@@ -237,6 +237,9 @@ public final class VolumeWorker {
         served = volume;
         if (starts.isWaiting(volume)) {
             return Loop.UNTIL_WOKEN;
+        }
+        if (driveMove.advance(view, volume)) {
+            return STEP_INTERVAL;
         }
         long ownVersion = host.nodes()
                 .replica(name)

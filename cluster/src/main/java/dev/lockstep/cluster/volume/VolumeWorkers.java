@@ -199,6 +199,7 @@ public final class VolumeWorkers implements AutoCloseable {
                         host.pool().fault(),
                         volumes,
                         volume == null ? orphans() : List.of())
+                .withDrives(host.pool().reports(false))
                 .withIo(sampler.rates(id -> volume == null || id.equals(wanted)));
     }
 

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.lockstep.cluster.runtime.Task;
 import dev.lockstep.control.command.Argument;
 import dev.lockstep.control.command.Command;
 import dev.lockstep.qmp.Json;
@@ -14,7 +15,6 @@ import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Optional;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -23,7 +23,7 @@ class EventLogTest {
     private Path directory;
 
     private EventLog open(Path file) {
-        EventLog log = new EventLog("a", () -> Optional.of(file));
+        EventLog log = new EventLog("a", () -> List.of(new EventFile(file, Task.Action::run)));
         log.start();
         return log;
     }

@@ -6,7 +6,7 @@ import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.Catalog;
-import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.runtime.Notifier;
 import dev.lockstep.cluster.service.ClusterService;
 import dev.lockstep.cluster.service.Environment;
@@ -101,13 +101,28 @@ public final class SimulatedHost {
         EtcdClient etcd = site.etcd().client(name);
         Nodes nodes = site.nodes().start(config, etcd);
         ClusterService running = ClusterService.start(
-                config, new Environment(pool.open(DriveRecord.FIRST), etcd, nodes, network(), libvirt(), mounts, 1));
+                config,
+                new Environment(
+                        new Storage(
+                                (path, id) -> drives.getOrDefault(path, new SimulatedPool(site, name, path))
+                                        .open(id),
+                                driveList()),
+                        etcd,
+                        nodes,
+                        network(),
+                        libvirt(),
+                        mounts,
+                        1));
         monitor = nodes.monitor();
         service = running;
         changed.signal();
         running.awaitShutdown();
         running.stop(STOP_WAIT);
         own.kill();
+    }
+
+    private Path driveList() {
+        return Path.of(directory + ".drives");
     }
 
     /// Waits until the service has started, or its process has ended.
@@ -278,6 +293,7 @@ public final class SimulatedHost {
         for (SimulatedPool drive : drives()) {
             drive.replace();
         }
+        Files.deleteIfExists(driveList());
         pool.initialize();
     }
 }

@@ -94,8 +94,8 @@ public final class SimulatedPool {
         return !Files.exists(shelf());
     }
 
-    /// Leaves an empty mount point. The host's service must not run.
-    void unmount() throws IOException {
+    /// Leaves an empty mount point. No replica may be running on the drive.
+    public void unmount() throws IOException {
         if (isMounted()) {
             Files.move(path, shelf());
             Files.createDirectory(path);

@@ -32,6 +32,9 @@ final class HostedVolume {
     private volatile @Nullable ReplicaNode replica;
     private volatile @Nullable String failure;
 
+    /// Completed with false to end the wait for the present replica's stop.
+    private volatile CompletableFuture<Boolean> stopped = new CompletableFuture<>();
+
     /// Guarded by `changing`.
     private boolean closed;
 
@@ -80,10 +83,13 @@ final class HostedVolume {
             }
             NodeHost.Hosting hosting = hostings.apply(System.nanoTime() - downSinceNanos);
             try {
-                ReplicaNode node = onPlatformThread(() -> ReplicaNode.start(options, hosting, starting -> {
-                    replica = starting;
-                    return starting;
-                }));
+                stopped = new CompletableFuture<>();
+                ReplicaNode node = onPlatformThread(
+                        new CompletableFuture<>(),
+                        () -> ReplicaNode.start(options, hosting, starting -> {
+                            replica = starting;
+                            return starting;
+                        }));
                 // Its clients reconnect, and reach the replica.
                 QmpServer replaced = attachment;
                 attachment = newAttachment();
@@ -147,13 +153,21 @@ final class HostedVolume {
             return;
         }
         try {
-            boolean _ = onPlatformThread(() -> {
+            boolean ended = onPlatformThread(stopped, () -> {
                 ending.end(node);
                 return true;
             });
+            if (!ended) {
+                LOG.warn("{}: the replica on this host is given up, because its disk hangs", name);
+                node.abandon();
+            }
         } finally {
             forgetReplica();
         }
+    }
+
+    void abandon() {
+        stopped.complete(false);
     }
 
     private void forgetReplica() {
@@ -163,18 +177,16 @@ final class HostedVolume {
 
     /// Opens or closes files, and waits without reacting to interrupts. On a hung disk, a virtual thread would pin one
     /// of the few carriers that all volumes need.
-    private static <T> T onPlatformThread(Callable<T> work) throws IOException {
+    private static <T> T onPlatformThread(CompletableFuture<T> result, Callable<T> work) throws IOException {
+        IoPool.start(() -> {
+            try {
+                result.complete(work.call());
+            } catch (Exception | Error e) {
+                result.completeExceptionally(e);
+            }
+        });
         try {
-            return CompletableFuture.supplyAsync(
-                            () -> {
-                                try {
-                                    return work.call();
-                                } catch (Exception e) {
-                                    throw new CompletionException(e);
-                                }
-                            },
-                            IoPool::start)
-                    .join();
+            return result.join();
         } catch (CompletionException e) {
             switch (e.getCause()) {
                 case IOException cause -> throw cause;

@@ -80,6 +80,9 @@ final class NodeExports implements HostVolume.Replica {
 
     private volatile boolean hasPath;
 
+    /// Whether another node may be using the host's volume and listeners, so that this one must leave them alone.
+    private volatile boolean abandoned;
+
     /// @param hosting null if the node has listeners of its own
     NodeExports(
             NodeOptions options,
@@ -222,7 +225,7 @@ final class NodeExports implements HostVolume.Replica {
         } else {
 
             // The disk of a replica that joins a volume in use may be smaller than the primary's.
-            if (shared.forwarder().primary().isEmpty()) {
+            if (shared.forwarder().primary().isEmpty() && !abandoned) {
                 offerDisks(shared.volume());
             }
         }
@@ -396,6 +399,9 @@ final class NodeExports implements HostVolume.Replica {
     /// @param failRequests fails the requests that wait in the data path. Their clients are gone by then,
     ///     so they see a lost connection and no I/O error
     void closeClients(Runnable failRequests) {
+        if (abandoned) {
+            return;
+        }
         if (peers != null) {
             peers.hangUp(options.name);
         }
@@ -410,8 +416,14 @@ final class NodeExports implements HostVolume.Replica {
         }
     }
 
+    /// Runs [#closeClients] for a node whose stop hangs, and may continue at any time.
+    void abandon(Runnable failRequests) {
+        closeClients(failRequests);
+        abandoned = true;
+    }
+
     void closeTarget() {
-        if (peers != null) {
+        if (peers != null && !abandoned) {
             peers.remove(options.name);
         }
     }

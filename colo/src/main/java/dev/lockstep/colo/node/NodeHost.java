@@ -240,6 +240,11 @@ public final class NodeHost implements Nodes {
     }
 
     @Override
+    public void abandonReplica(String volume) {
+        find(volume).ifPresent(HostedVolume::abandon);
+    }
+
+    @Override
     public void detach(String volume) throws IOException {
         detach(volume, ReplicaNode::closeUnbounded);
     }

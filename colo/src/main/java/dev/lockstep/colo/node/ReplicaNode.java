@@ -434,6 +434,14 @@ public final class ReplicaNode implements Side, MemberNode {
         release();
     }
 
+    /// Separates a node whose stop hangs from its peers and its host, without I/O on its disks.
+    void abandon() {
+        actor.close();
+        executor.peer().close();
+        monitor.close();
+        executor.exports().abandon(() -> executor.path().fail("this node has stopped"));
+    }
+
     /// Two threads that took turns at the stack would close a disk while the path above it still drains.
     private void release() throws IOException {
         releasing.acquireUninterruptibly();

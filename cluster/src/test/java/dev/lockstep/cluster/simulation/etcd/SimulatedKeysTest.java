@@ -20,6 +20,7 @@ import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.keys.KeyRotation;
 import dev.lockstep.cluster.keys.LocalKeys;
 import dev.lockstep.cluster.pool.DirectoryPool;
+import dev.lockstep.cluster.pool.Storage;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
 import dev.lockstep.cluster.simulation.Topology;
@@ -80,7 +81,12 @@ class SimulatedKeysTest {
             pool.initialize();
             QmpServer server = new QmpServer(BuildVersion.qmpVersion(), Time::now);
             monitor = Connection.to(server);
-            host = new LocalHost(config, pool, etcd.client(name), nodesWith(server), this);
+            host = new LocalHost(
+                    config,
+                    Storage.of(name, directory.resolve(name + ".drives")),
+                    etcd.client(name),
+                    nodesWith(server),
+                    this);
             members = new EtcdMembers(host);
             local = new LocalKeys(host);
             local.commands().forEach(it -> it.register(server));

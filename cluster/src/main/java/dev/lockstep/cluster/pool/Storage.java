@@ -1,0 +1,43 @@
+package dev.lockstep.cluster.pool;
+
+import dev.lockstep.block.AtomicFile;
+import dev.lockstep.block.file.FileErrors;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.RecordJson;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.function.BiFunction;
+
+/// The drives of a machine. Its methods block on the disk.
+///
+/// @param pools returns the pool for a directory and the ID of the drive that is expected there, without I/O
+/// @param list a file outside the drives, through which the host finds them without etcd and its first drive
+/// @hidden
+public record Storage(BiFunction<Path, String, Pool> pools, Path list) {
+    private record Listed(List<DriveRecord> drives) {
+        Listed {
+            drives = List.copyOf(drives);
+        }
+    }
+
+    public static Storage of(String host, Path list) {
+        return new Storage((path, id) -> new DirectoryPool(path, host, id), list);
+    }
+
+    /// Returns the drives that were saved last; none if the host's drives have never been changed.
+    public List<DriveRecord> load() throws IOException {
+        return Files.exists(list)
+                ? RecordJson.parse(Files.readString(list), Listed.class).drives()
+                : List.of();
+    }
+
+    public void save(List<DriveRecord> drives) throws IOException {
+        try {
+            AtomicFile.replace(list, RecordJson.text(new Listed(drives)));
+        } catch (IOException e) {
+            throw new IOException("cannot write the list of drives %s: %s".formatted(list, FileErrors.reason(e)), e);
+        }
+    }
+}

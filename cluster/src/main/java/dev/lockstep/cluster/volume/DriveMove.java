@@ -1,0 +1,282 @@
+package dev.lockstep.cluster.volume;
+
+import dev.lockstep.cluster.catalog.Catalog;
+import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
+import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.event.ClusterEvent;
+import dev.lockstep.cluster.host.Drive;
+import dev.lockstep.cluster.host.DriveChoice;
+import dev.lockstep.cluster.host.HostPool;
+import dev.lockstep.cluster.host.LocalHost;
+import dev.lockstep.cluster.plan.Placement;
+import dev.lockstep.cluster.status.DeletionRule;
+import java.io.IOException;
+import java.util.List;
+import java.util.Optional;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/// Moves this host's replica of a volume to another of its drives, if no other host can take it. The new copy starts
+/// empty, and the old one stays until the [DeletionRule] allows its deletion.
+///
+/// [#hasWork] and [#obstacle] may be called from any thread, and the rest only by the volume's worker.
+final class DriveMove {
+    private static final Logger LOG = LoggerFactory.getLogger("lockstep.cluster");
+
+    private final LocalHost host;
+    private final HostPool pool;
+    private final LocalReplica replica;
+    private final ReplicaDeletion deletion;
+    private volatile @Nullable String obstacle;
+    private boolean driveWasDown;
+
+    DriveMove(LocalHost host, LocalReplica replica, ReplicaDeletion deletion) {
+        this.host = host;
+        this.replica = replica;
+        this.deletion = deletion;
+        pool = host.pool();
+    }
+
+    /// Returns why the replica cannot leave its drive, or an old copy is kept; null if neither applies.
+    @Nullable
+    String obstacle() {
+        return obstacle;
+    }
+
+    /// Whether [#advance] should run. It does not block.
+    boolean hasWork(ClusterView view, VolumeRecord volume) {
+        return obstacle != null
+                || (volume.hosts().contains(host.name())
+                        && pool.hasDriveRecords()
+                        && (ReplicaDrive.mustLeave(view.catalog(), host.name(), volume)
+                                || isMoving(view, volume)
+                                || pool.driveOf(volume)
+                                        .filter(it -> !it.isUsable()
+                                                || !oldCopies(volume, it).isEmpty())
+                                        .isPresent()));
+    }
+
+    private boolean isMoving(ClusterView view, VolumeRecord volume) {
+        return ReplicaDrive.isMoving(view.catalog(), host.name(), volume);
+    }
+
+    private List<Drive> oldCopies(VolumeRecord volume, Drive current) {
+        return pool.drives().stream()
+                .filter(it -> it.holds(volume) && !it.equals(current) && it.isUsable())
+                .toList();
+    }
+
+    /// Runs the next step, which may stop the replica. Returns whether the replica has changed its drive.
+    boolean advance(ClusterView view, VolumeRecord volume) throws InterruptedException {
+        Optional<Drive> current = pool.driveOf(volume);
+        boolean wasDown = driveWasDown;
+        driveWasDown = current.filter(it -> !it.isUsable()).isPresent();
+        if (wasDown && !driveWasDown) {
+            // The replica on a drive that has returned needs a start, not a rebuild.
+            replica.retry();
+            return false;
+        }
+        try {
+            if (current.isPresent()
+                    && pool.hasDriveRecords()
+                    && view.isCurrent()
+                    && volume.origin() == null
+                    && view.membership(volume).isPresent()) {
+                advance(view, volume, current.get());
+            }
+            obstacle = null;
+        } catch (IOException e) {
+            obstacle = e.getMessage();
+        }
+        return !current.equals(pool.driveOf(volume));
+    }
+
+    private void advance(ClusterView view, VolumeRecord volume, Drive current)
+            throws IOException, InterruptedException {
+        if (returnToOldCopy(view, volume, current) || !volume.hosts().contains(host.name())) {
+            return;
+        }
+        if (pool.isLost(current)
+                || (current.isUsable() && replica.failure() != null && deletion.isRebuildDue(view, volume))) {
+            rebuild(view, volume, current);
+        } else if (isInSync(view, volume) && replica.isUpToDate() && current.isUsable()) {
+            boolean continues = false;
+            try {
+                continues = deletion.deleteOldCopies(view, volume, oldCopies(volume, current))
+                        && ReplicaDrive.mustLeave(view.catalog(), host.name(), volume)
+                        && lacksSpareHost(view, volume)
+                        && move(view, volume, current);
+            } finally {
+                if (!continues) {
+                    endMove(volume, current);
+                }
+            }
+        }
+    }
+
+    private void endMove(VolumeRecord volume, Drive current) throws IOException, InterruptedException {
+        deletion.forgetVerification();
+        // A change of the drive may have been stored although its reply was lost.
+        boolean _ = isMoving(host.view(), volume)
+                && record(volume, current, false, _ -> pool.driveOf(volume).equals(Optional.of(current)));
+    }
+
+    private static boolean lacksSpareHost(ClusterView view, VolumeRecord volume) {
+        return new Placement(view).choose(volume, List.of()).isEmpty();
+    }
+
+    private boolean isInSync(ClusterView view, VolumeRecord volume) {
+        return view.membership(volume)
+                .map(it -> it.inSync().contains(host.name()))
+                .orElse(true);
+    }
+
+    /// Returns how many other members are in sync, work, and are not changing their drives.
+    private long sources(ClusterView view, VolumeRecord volume) {
+        return view.membership(volume).stream()
+                .flatMap(it -> it.inSync().stream())
+                .filter(it -> !it.equals(host.name())
+                        && view.isWorking(it, volume)
+                        && !ReplicaDrive.isMoving(view.catalog(), it, volume))
+                .count();
+    }
+
+    /// Takes the next step for a replica that is in sync, and returns whether the move is under way.
+    private boolean move(ClusterView view, VolumeRecord volume, Drive current)
+            throws IOException, InterruptedException {
+        if (!isMoving(view, volume) && !hasTurn(view, volume)) {
+            return false;
+        }
+        Drive target = new DriveChoice(host)
+                .chooseForCopy(view, volume, it -> !it.holds(volume))
+                .orElseThrow(() -> cannotLeave(current, new DriveChoice(host).lackOfDrive(view.catalog(), volume)));
+        Optional<DeletionRule.Objection> objection =
+                deletion.objection(view, volume, DeletionRule.Disposal.RELOCATE, List.of());
+        if (objection
+                .filter(it -> it.ground() != DeletionRule.Ground.UNCOMPARED)
+                .isPresent()) {
+            throw cannotLeave(current, objection.get().text());
+        }
+        if (!isMoving(view, volume)) {
+            return record(volume, current, true, latest -> hasTurn(latest, volume));
+        }
+        if (objection.isPresent()) {
+            deletion.continueVerification(view, volume);
+            return true;
+        }
+        return switchDrive(
+                volume,
+                target,
+                latest -> !isInSync(latest, volume) && sources(latest, volume) >= volume.replicas() - 1);
+    }
+
+    /// One replica of a volume moves at a time, and a host moves as many as it may rebuild.
+    private boolean hasTurn(ClusterView view, VolumeRecord volume) {
+        Catalog catalog = view.catalog();
+        return volume.hosts().stream().noneMatch(it -> ReplicaDrive.isMoving(catalog, it, volume))
+                && catalog.records(ReplicaDrive.PREFIX + host.name() + "/", ReplicaDrive.class).values().stream()
+                                .filter(ReplicaDrive::moving)
+                                .count()
+                        < catalog.settings().rebuildsPerHost();
+    }
+
+    /// Replaces a replica that does not work. An old copy is reused only outside the in-sync set, where it cannot be
+    /// promoted, and only in place of a lost drive, so that two bad copies do not take turns.
+    private void rebuild(ClusterView view, VolumeRecord volume, Drive current)
+            throws IOException, InterruptedException {
+        if (!lacksSpareHost(view, volume)) {
+            return;
+        }
+        boolean lost = pool.isLost(current);
+        Optional<Drive> target = new DriveChoice(host)
+                .chooseForCopy(
+                        view,
+                        volume,
+                        it -> !it.equals(current) && (!it.holds(volume) || (lost && !isInSync(view, volume))));
+        if (target.isEmpty()) {
+            if (pool.isRemoving(current)) {
+                throw cannotLeave(current, new DriveChoice(host).lackOfDrive(view.catalog(), volume));
+            }
+            return;
+        }
+        Optional<DeletionRule.Objection> objection =
+                deletion.objection(view, volume, DeletionRule.Disposal.REPLACE, List.of());
+        if (objection.isPresent()) {
+            throw cannotLeave(current, objection.get().text());
+        }
+        if (sources(view, volume) > 0
+                && switchDrive(
+                        volume,
+                        target.get(),
+                        latest -> sources(latest, volume) > 0
+                                && !(target.get().holds(volume) && isInSync(latest, volume)))
+                && !lost) {
+            deletion.countRebuild();
+        }
+    }
+
+    /// Goes back to a complete old copy if the new one has lost all its sources, so that the volume can use it.
+    private boolean returnToOldCopy(ClusterView view, VolumeRecord volume, Drive current)
+            throws IOException, InterruptedException {
+        Predicate<ClusterView> isStranded = latest -> isMoving(latest, volume)
+                && latest.membership(volume).stream()
+                        .flatMap(it -> it.inSync().stream())
+                        .noneMatch(it -> !it.equals(host.name()) && latest.isWorking(it, volume));
+        if (!isStranded.test(view)
+                || (current.isUsable() ? current.lineage(volume).isPresent() : isInSync(view, volume))) {
+            return false;
+        }
+        for (Drive old : oldCopies(volume, current)) {
+            if (old.lineage(volume).isPresent()) {
+                replica.stop(volume);
+                // The new copy may have become complete before it stopped.
+                boolean incomplete =
+                        current.isUsable() && current.lineage(volume).isEmpty();
+                return record(volume, old, false, isStranded.and(latest -> incomplete || !isInSync(latest, volume)));
+            }
+        }
+        return false;
+    }
+
+    /// Stops the replica, and records its next drive if a condition comes to hold. Returns whether it has.
+    private boolean switchDrive(VolumeRecord volume, Drive target, Predicate<ClusterView> condition)
+            throws IOException, InterruptedException {
+        try {
+            replica.stop(volume);
+        } catch (IOException e) {
+            LOG.warn("{}: {}", volume.name(), e.getMessage());
+        }
+        deletion.forgetVerification();
+        boolean switched =
+                host.store().await(condition, host.failoverTimeout()) && record(volume, target, true, condition);
+        if (switched) {
+            host.record(ClusterEvent.of(
+                            "rebuild",
+                            "rebuilding the replica on %s on its drive %s".formatted(host.name(), target.path()))
+                    .onVolume(volume.name()));
+        }
+        return switched;
+    }
+
+    /// Changes the replica's record if a condition holds in the transaction, and returns whether it has that value.
+    private boolean record(VolumeRecord volume, Drive drive, boolean moving, Predicate<ClusterView> condition)
+            throws IOException, InterruptedException {
+        ReplicaDrive next = new ReplicaDrive(drive.id(), moving);
+        ClusterView after = host.store()
+                .update(latest -> condition.test(latest)
+                                && DriveRecord.find(latest.catalog(), host.name(), drive.id())
+                                        .isPresent()
+                        ? new CatalogEdit().put(ReplicaDrive.key(host.name(), volume), next)
+                        : new CatalogEdit());
+        return ReplicaDrive.recorded(after.catalog(), host.name(), volume).equals(Optional.of(next));
+    }
+
+    private static IOException cannotLeave(Drive drive, String cause) {
+        return new IOException("the replica cannot leave the drive %s, because %s".formatted(drive.path(), cause));
+    }
+}
