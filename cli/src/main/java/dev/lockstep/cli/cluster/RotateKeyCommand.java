@@ -1,9 +1,9 @@
 package dev.lockstep.cli.cluster;
 
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.RotationProgress;
 import dev.lockstep.cluster.catalog.RecordJson;
 import dev.lockstep.cluster.keys.KeyCalls;
+import dev.lockstep.cluster.keys.RotationProgress;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;

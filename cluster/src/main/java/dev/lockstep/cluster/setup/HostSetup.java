@@ -2,12 +2,12 @@ package dev.lockstep.cluster.setup;
 
 import dev.lockstep.cluster.ClusterClient;
 import dev.lockstep.cluster.ClusterStatus;
-import dev.lockstep.cluster.EtcdMember;
-import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.access.SetupFiles;
+import dev.lockstep.cluster.etcd.EtcdMember;
 import dev.lockstep.cluster.host.ClusterSetup;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.nbd.Address;
 import java.io.IOException;

@@ -16,6 +16,7 @@ import dev.lockstep.cluster.snapshot.SnapshotCalls.Range;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.Step;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepRequest;
 import dev.lockstep.cluster.snapshot.SnapshotCalls.StepResult;
+import dev.lockstep.cluster.snapshot.record.SnapshotIndex;
 import dev.lockstep.colo.history.ReplicaSnapshots;
 import dev.lockstep.colo.machine.Nonce;
 import dev.lockstep.colo.node.MemberNode;

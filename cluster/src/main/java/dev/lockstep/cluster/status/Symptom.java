@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.status;
 
-import dev.lockstep.cluster.ProblemKind;
 import dev.lockstep.cluster.advice.Note;
+import dev.lockstep.cluster.report.ProblemKind;
 
 /// A note on a volume or a guest, with its kind.
 ///

@@ -1,13 +1,13 @@
 package dev.lockstep.cluster.simulation.etcd;
 
-import dev.lockstep.cluster.EtcdMember;
-import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.access.ClusterKey;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.JoinToken;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.KeyRing;
 import dev.lockstep.cluster.call.Connection;
+import dev.lockstep.cluster.etcd.EtcdMember;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.keys.KeyCalls;
 import dev.lockstep.cluster.runtime.Time;
 import dev.lockstep.cluster.simulation.Simulator;
