@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.HostConfig;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogStore;
 import dev.lockstep.cluster.catalog.DriveRecord;

@@ -1,7 +1,7 @@
 package dev.lockstep.cluster.setup;
 
 import dev.lockstep.block.text.TextFile;
-import dev.lockstep.cluster.HostConfig;
+import dev.lockstep.cluster.host.HostConfig;
 import dev.lockstep.cluster.access.HostKeys;
 import dev.lockstep.cluster.access.KeyFiles;
 import dev.lockstep.cluster.access.SetupFiles;

@@ -12,8 +12,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dev.lockstep.block.BlockDevice;
 import dev.lockstep.cluster.ClusterClient;
-import dev.lockstep.cluster.VolumeCalls;
-import dev.lockstep.cluster.VolumeStatus;
+import dev.lockstep.cluster.volume.VolumeCalls;
+import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.ReplicaDrive;

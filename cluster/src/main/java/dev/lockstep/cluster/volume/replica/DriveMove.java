@@ -1,4 +1,4 @@
-package dev.lockstep.cluster.volume;
+package dev.lockstep.cluster.volume.replica;
 
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
@@ -12,7 +12,7 @@ import dev.lockstep.cluster.host.DriveChoice;
 import dev.lockstep.cluster.host.HostPool;
 import dev.lockstep.cluster.host.LocalHost;
 import dev.lockstep.cluster.plan.Placement;
-import dev.lockstep.cluster.status.DeletionRule;
+import dev.lockstep.cluster.volume.DeletionRule;
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
