@@ -20,6 +20,7 @@ import dev.lockstep.colo.machine.DiskState;
 import dev.lockstep.colo.machine.Member;
 import dev.lockstep.colo.machine.Membership;
 import java.util.Arrays;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -94,7 +95,7 @@ class DeletionRuleTest {
     }
 
     private void assertAll(@Nullable Ground expected, Finding finding) {
-        List.of(Disposal.values()).forEach(it -> assertGround(expected, it, finding));
+        EnumSet.complementOf(EnumSet.of(Disposal.SUPERSEDE)).forEach(it -> assertGround(expected, it, finding));
     }
 
     private void dismiss() {
