@@ -192,23 +192,31 @@ class StatusCodesTest {
         });
     }
 
-    @Test void a_storage_class_uses_and_counts_only_the_drives_of_its_class() throws IOException {
-run((site, alpha) -> {
-Map<String, String> ssd = Map.of("driveClass", "ssd", "replicas", "1");
-alpha.assertFails(INVALID_ARGUMENT, CREATE, volume("v", 1, BLOCK).putParameters("driveClass", "a/b"));
-alpha.assertFails(RESOURCE_EXHAUSTED, CREATE, volume("v", 1, BLOCK).putAllParameters(ssd));
-ClusterClient bravo = site.host("bravo").client();
-for (int count = 0; count < 2; count++) { var _ = bravo.addDrive(null, site.host("bravo").plugDrive().path().toString(), "ssd", false); }
-Csi.CapacityResponse room = alpha.call("Controller/GetCapacity", Csi.CapacityRequest.newBuilder().putAllParameters(ssd), Csi.CapacityResponse.class);
-assertEquals(2 * room.getMaximumVolumeSize().getValue(), room.getAvailableCapacity());
+    @Test
+    void a_storage_class_uses_and_counts_only_the_drives_of_its_class() throws IOException {
+        run((site, alpha) -> {
+            Map<String, String> ssd = Map.of("driveClass", "ssd", "replicas", "1");
+            alpha.assertFails(INVALID_ARGUMENT, CREATE, volume("v", 1, BLOCK).putParameters("driveClass", "a/b"));
+            alpha.assertFails(RESOURCE_EXHAUSTED, CREATE, volume("v", 1, BLOCK).putAllParameters(ssd));
+            ClusterClient bravo = site.host("bravo").client();
+            for (int count = 0; count < 2; count++) {
+                var _ = bravo.addDrive(
+                        null, site.host("bravo").plugDrive().path().toString(), "ssd", false);
+            }
+            Csi.CapacityResponse room = alpha.call(
+                    "Controller/GetCapacity",
+                    Csi.CapacityRequest.newBuilder().putAllParameters(ssd),
+                    Csi.CapacityResponse.class);
+            assertEquals(2 * room.getMaximumVolumeSize().getValue(), room.getAvailableCapacity());
 
-alpha.call(CREATE, volume("v", 1, BLOCK).putAllParameters(ssd));
-assertEquals("ssd", bravo.volume("csi-v").driveClass());
-assertEquals("bravo", bravo.volume("csi-v").primary());
-alpha.assertFails(ALREADY_EXISTS, CREATE, volume("v", 1, BLOCK).putParameters("driveClass", "hdd"));
-}); }
+            alpha.call(CREATE, volume("v", 1, BLOCK).putAllParameters(ssd));
+            assertEquals("ssd", bravo.volume("csi-v").driveClass());
+            assertEquals("bravo", bravo.volume("csi-v").primary());
+            alpha.assertFails(ALREADY_EXISTS, CREATE, volume("v", 1, BLOCK).putParameters("driveClass", "hdd"));
+        });
+    }
 
-@Test
+    @Test
     void requests_that_conflict_with_a_volume_or_its_snapshot_are_rejected() throws IOException {
         run((site, alpha) -> {
             alpha.call(CREATE, volume("plain", 8, BLOCK).putAllParameters(Map.of("iops", "500", "bandwidth", "10Mi")));

@@ -21,6 +21,7 @@ import java.util.Random;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.TestExecutionExceptionHandler;
@@ -36,12 +37,16 @@ final class DriveCluster implements AfterEachCallback, TestExecutionExceptionHan
     private final Map<String, String> earlierLogs = new TreeMap<>();
     private final List<ClusterClient> clients = new ArrayList<>();
     private final Map<String, List<String>> further;
-private Path directory;
+    private Path directory;
 
-DriveCluster() { this(Map.of()); }
+    DriveCluster() {
+        this(Map.of());
+    }
 
-/// @param further the drives that are mounted beside each host's pool, as [Drives] takes them
-DriveCluster(Map<String, List<String>> further) { this.further = further; }
+    /// @param further the drives that are mounted beside each host's pool, as [Drives] takes them
+    DriveCluster(Map<String, List<String>> further) {
+        this.further = further;
+    }
 
     /// Creates the hosts, and boots them.
     void create(Path home, Etcd etcd, Random random) throws Exception {
@@ -63,7 +68,11 @@ DriveCluster(Map<String, List<String>> further) { this.further = further; }
     }
 
     private void configure(String host, Etcd etcd, long seed) throws IOException {
-        Drives own = new Drives(directory.resolve(host), seed, Stream.concat(Stream.of("data=ext4"), further.getOrDefault(host, List.of()).stream()).toArray(String[]::new));
+        Drives own = new Drives(
+                directory.resolve(host),
+                seed,
+                Stream.concat(Stream.of("data=ext4"), further.getOrDefault(host, List.of()).stream())
+                        .toArray(String[]::new));
         drives.put(host, own);
         new DirectoryPool(own.outside("data/pool"), host).initialize();
         Path key = Files.writeString(directory.resolve("psk"), "qemu:" + "5".repeat(64));

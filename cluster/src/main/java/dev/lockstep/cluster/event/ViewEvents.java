@@ -76,14 +76,9 @@ public final class ViewEvents {
     private static void addDrives(String host, Presence last, Presence next, Consumer<String> messages) {
         last.drives().forEach((id, before) -> {
             DriveReport after = next.drives().get(id);
-            if (after == null || after.state() != before.state()) {
-                messages.accept("the drive %s of %s %s"
-                        .formatted(
-                                before.path(),
-                                host,
-                                after == null
-                                        ? "was removed"
-                                        : "changed from %s to %s".formatted(before.state(), after.state())));
+            if (after != null && after.state() != before.state()) {
+                messages.accept("the drive %s of %s changed from %s to %s"
+                        .formatted(before.path(), host, before.state(), after.state()));
             }
         });
     }

@@ -111,7 +111,13 @@ public final class ReplicaSpace {
             }
         }
         Pool.Space space = host.pool().space();
-        return new PoolUsage(space.totalBytes(), space.freeBytes(), replicaBytes, attached, otherBytes);
+        return new PoolUsage(
+                space.totalBytes(),
+                space.freeBytes(),
+                replicaBytes,
+                attached,
+                otherBytes,
+                host.pool().reports(false));
     }
 
     /// Returns the space of all replicas on those of some hosts that report it.

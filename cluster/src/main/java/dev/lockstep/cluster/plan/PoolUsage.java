@@ -1,9 +1,14 @@
 package dev.lockstep.cluster.plan;
 
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveReport;
+import dev.lockstep.cluster.pool.Pool;
+import java.util.Comparator;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
+import java.util.stream.Stream;
 
 /// What a host has measured in its pool, for [Rebalancing] and the status page.
 ///
@@ -20,10 +25,12 @@ public record PoolUsage(
         long freeBytes,
         Map<String, Long> replicaBytes,
         Set<String> attached,
-        Map<String, Long> otherBytes, Map<String, DriveReport> drives) {
+        Map<String, Long> otherBytes,
+        Map<String, DriveReport> drives) {
     public PoolUsage {
         replicaBytes = Map.copyOf(replicaBytes);
-        attached = Set.copyOf(attached); drives = Map.copyOf(Objects.requireNonNullElse(drives, Map.of()));
+        attached = Set.copyOf(attached);
+        drives = Map.copyOf(Objects.requireNonNullElse(drives, Map.of()));
         // Release 0.2.0-beta4 reports none.
         otherBytes = Map.copyOf(Objects.requireNonNullElse(otherBytes, Map.of()));
     }
@@ -34,7 +41,12 @@ public record PoolUsage(
     }
 
     /// Returns the space of the emptiest of some drives, or that of the pool if none of them is measured.
-Pool.Space space(Stream<DriveRecord> candidates) {
-return candidates.flatMap(it -> Stream.ofNullable(drives.get(it.id()))).filter(it -> it.state().isUsable() && it.totalBytes() > 0).max(Comparator.comparingLong(DriveReport::freeBytes))
-.map(it -> new Pool.Space(it.totalBytes(), it.freeBytes())).orElseGet(() -> new Pool.Space(totalBytes, freeBytes)); }
+    Pool.Space space(Stream<DriveRecord> candidates) {
+        return candidates
+                .flatMap(it -> Stream.ofNullable(drives.get(it.id())))
+                .filter(it -> it.state().isUsable() && it.totalBytes() > 0)
+                .max(Comparator.comparingLong(DriveReport::freeBytes))
+                .map(it -> new Pool.Space(it.totalBytes(), it.freeBytes()))
+                .orElseGet(() -> new Pool.Space(totalBytes, freeBytes));
+    }
 }

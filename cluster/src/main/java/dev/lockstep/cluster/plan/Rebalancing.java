@@ -5,6 +5,7 @@ import dev.lockstep.cluster.catalog.ClusterView;
 import dev.lockstep.cluster.catalog.Feature;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
+import dev.lockstep.cluster.catalog.ReplicaDrive;
 import dev.lockstep.cluster.catalog.VolumeRecord;
 import dev.lockstep.cluster.catalog.VolumeSettings;
 import dev.lockstep.cluster.pool.Pool;
@@ -44,7 +45,7 @@ public final class Rebalancing {
     /// A replica that may move.
     ///
     /// @param usedBytes the space that it takes
-/// @param fill the used fraction of its drive
+    /// @param fill the used fraction of its drive
     private record Replica(VolumeRecord volume, String host, long usedBytes, double fill) {}
 
     private final ClusterView view;
@@ -70,7 +71,7 @@ public final class Rebalancing {
                     Long used = pool(host).replicaBytes().get(volume.id());
                     if (used != null) {
                         Pool.Space drive = pool(host).space(ReplicaDrive.of(view.catalog(), host, volume).stream());
-replicas.add(new Replica(volume, host, used, fill(drive, 0)));
+                        replicas.add(new Replica(volume, host, used, fill(drive, 0)));
                     }
                 });
             }
@@ -139,9 +140,12 @@ replicas.add(new Replica(volume, host, used, fill(drive, 0)));
         return firstMove(
                 it -> it.fill() > FILLING && it.usedBytes() > 0,
                 it -> it.fill(),
-                (it, to) ->
-                        fill(space(to, it), it.usedBytes()) <= GAIN * it.fill(),
-                it -> "%s of %s was %d %% full".formatted(pool(it.host()).drives().size() > 1 ? "a drive" : "the pool", it.host(), Math.round(100 * it.fill())));
+                (it, to) -> fill(space(to, it), it.usedBytes()) <= GAIN * it.fill(),
+                it -> "%s of %s was %d %% full"
+                        .formatted(
+                                pool(it.host()).drives().size() > 1 ? "a drive" : "the pool",
+                                it.host(),
+                                Math.round(100 * it.fill())));
     }
 
     /// This goal is not worth the local reads of a host's clients.
@@ -195,12 +199,16 @@ replicas.add(new Replica(volume, host, used, fill(drive, 0)));
     }
 
     /// Returns the space of the drive on which a host would store a replica.
-private Pool.Space space(String target, Replica replica) { return pool(target).space(placement.drives(target, replica.volume()).stream()); }
+    private Pool.Space space(String target, Replica replica) {
+        return pool(target).space(placement.drives(target, replica.volume()).stream());
+    }
 
-/// Returns the used fraction of a drive after it has gained some bytes.
-private static double fill(Pool.Space drive, long addedBytes) { return ((double) drive.totalBytes() - drive.freeBytes() + addedBytes) / drive.totalBytes(); }
+    /// Returns the used fraction of a drive after it has gained some bytes.
+    private static double fill(Pool.Space drive, long addedBytes) {
+        return ((double) drive.totalBytes() - drive.freeBytes() + addedBytes) / drive.totalBytes();
+    }
 
-private boolean isPrimary(Replica replica) {
+    private boolean isPrimary(Replica replica) {
         return view.membership(replica.volume()).orElseThrow().primary().equals(replica.host());
     }
 

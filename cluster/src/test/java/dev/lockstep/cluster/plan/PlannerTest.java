@@ -9,9 +9,11 @@ import dev.lockstep.cluster.advice.Note;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
 import dev.lockstep.cluster.catalog.ClusterView;
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.Presence;
 import dev.lockstep.cluster.catalog.VolumeRecord;
+import dev.lockstep.cluster.catalog.VolumeSettings;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -162,16 +164,21 @@ class PlannerTest {
         assertTrue(ReplicaRules.runsReplica(view, later, moved, false, 0));
     }
 
-@Test void a_new_class_moves_each_replica_once_and_nothing_moves_it_back() {
-Layout layout = new Layout(6, 0, 1);
-VolumeRecord volume = layout.first();
-List<String> spare = layout.hosts.stream().filter(it -> !volume.involves(it)).toList();
-CatalogEdit edit = VolumeSettings.DEFAULT.withDriveClass("ssd").addTo(new CatalogEdit(), layout.catalog, volume);
-spare.stream().map(it -> new DriveRecord(DriveRecord.FIRST, it, "/pool", "ssd", false)).forEach(it -> edit.put(it.key(), it));
-layout.catalog = layout.catalog.with(edit);
-layout.runGuest(volume, volume.hosts().getFirst());
+    @Test
+    void a_new_class_moves_each_replica_once_and_nothing_moves_it_back() {
+        Layout layout = new Layout(6, 0, 1);
+        VolumeRecord volume = layout.first();
+        List<String> spare =
+                layout.hosts.stream().filter(it -> !volume.involves(it)).toList();
+        CatalogEdit edit =
+                VolumeSettings.DEFAULT.withDriveClass("ssd").addTo(new CatalogEdit(), layout.catalog, volume);
+        spare.stream()
+                .map(it -> new DriveRecord(DriveRecord.FIRST, it, "/pool", "ssd", false))
+                .forEach(it -> edit.put(it.key(), it));
+        layout.catalog = layout.catalog.with(edit);
+        layout.runGuest(volume, volume.hosts().getFirst());
 
-assertEquals(3, layout.settle(true));
-assertEquals(Set.copyOf(spare), Set.copyOf(layout.first().hosts()));
-}
+        assertEquals(3, layout.settle(true));
+        assertEquals(Set.copyOf(spare), Set.copyOf(layout.first().hosts()));
+    }
 }

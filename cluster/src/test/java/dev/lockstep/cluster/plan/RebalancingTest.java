@@ -9,6 +9,8 @@ import dev.lockstep.block.Rounds;
 import dev.lockstep.block.Seeds;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;
+import dev.lockstep.cluster.catalog.DriveRecord;
+import dev.lockstep.cluster.catalog.DriveReport;
 import dev.lockstep.cluster.catalog.HostRecord;
 import dev.lockstep.cluster.catalog.RebalanceSettings;
 import dev.lockstep.cluster.catalog.VolumeRecord;
@@ -34,7 +36,8 @@ class RebalancingTest {
     }
 
     private static double fill(Layout cluster, String host) {
-        return Objects.requireNonNull(cluster.pools().get(host)).fill(0);
+        PoolUsage pool = Objects.requireNonNull(cluster.pools().get(host));
+        return 1 - (double) pool.freeBytes() / pool.totalBytes();
     }
 
     @Test
@@ -146,15 +149,25 @@ class RebalancingTest {
         assertEquals(4, replicas(cluster, NEW));
     }
 
-@Test void a_filling_drive_is_relieved_although_its_host_has_space() {
-Layout layout = new Layout(4, 0, 1);
-VolumeRecord volume = layout.first();
-String host = volume.hosts().getLast();
-Map<String, PoolUsage> pools = layout.pools();
-DriveReport filling = new DriveReport("/pool", DriveReport.State.OK, 10L << 30, 1L << 30, null);
-pools.put(host, new PoolUsage(1L << 40, 1L << 39, Map.of(volume.id(), 1L << 30), Set.of(), Map.of(), Map.of(DriveRecord.FIRST, filling)));
+    @Test
+    void a_filling_drive_is_relieved_although_its_host_has_space() {
+        Layout layout = new Layout(4, 0, 1);
+        VolumeRecord volume = layout.first();
+        String host = volume.hosts().getLast();
+        Map<String, PoolUsage> pools = layout.pools();
+        DriveReport filling = new DriveReport("/pool", DriveReport.State.OK, 10L << 30, 1L << 30, null);
+        pools.put(
+                host,
+                new PoolUsage(
+                        1L << 40,
+                        1L << 39,
+                        Map.of(volume.id(), 1L << 30),
+                        Set.of(),
+                        Map.of(),
+                        Map.of(DriveRecord.FIRST, filling)));
 
-CatalogEdit edit = Rebalancing.plan(layout.view(), pools, _ -> true, Set.of());
-assertEquals(host, RebalanceMove.of(layout.catalog.with(edit)).orElseThrow().from());
-}
+        CatalogEdit edit = Rebalancing.plan(layout.view(), pools, _ -> true, Set.of());
+        assertEquals(
+                host, RebalanceMove.of(layout.catalog.with(edit)).orElseThrow().from());
+    }
 }
