@@ -5,6 +5,7 @@ import dev.lockstep.cluster.call.Connection;
 import dev.lockstep.cluster.call.Network;
 import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.etcd.EtcdMember;
+import dev.lockstep.cluster.host.DriveCalls;
 import dev.lockstep.cluster.report.VolumeStatus;
 import dev.lockstep.cluster.runtime.Deadline;
 import dev.lockstep.cluster.schedule.ScheduleCalls;

@@ -210,7 +210,7 @@ public final class Drive {
     /// @param rounded whether the free space is that for a [Presence]
     DriveReport report(boolean rounded) {
         boolean hung = isHung();
-        String fault = hung ? HostPool.HUNG : fault();
+        String fault = hung ? "cannot use the drive %s: %s".formatted(path, HostPool.HUNG) : fault();
         Pool.Space last = space;
         DriveReport.State broken = isPresent() ? DriveReport.State.FAILED : DriveReport.State.MISSING;
         DriveReport.State working = last.isFull() ? DriveReport.State.FULL : DriveReport.State.OK;

@@ -1,6 +1,5 @@
 package dev.lockstep.cluster.host;
 
-import dev.lockstep.cluster.DriveCalls;
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.Catalog;
 import dev.lockstep.cluster.catalog.CatalogEdit;

@@ -89,10 +89,8 @@ public final class SpaceCheck {
         return check;
     }
 
-    /// Sets the class of the volumes that the catalog does not have yet, and returns this check.
-    public SpaceCheck withClass(String next) {
-        driveClass = next;
-        return this;
+    /// Sets the class of the volumes that the catalog does not have yet.
+public void assumeClass(String next) { driveClass = next;
     }
 
     /// Whether a host has reported its space.
@@ -183,7 +181,7 @@ public final class SpaceCheck {
 
     /// Returns a check that continues from this one without changing it.
     public SpaceCheck copy() {
-        SpaceCheck copy = new SpaceCheck(local, pools).withClass(driveClass);
+        SpaceCheck copy = new SpaceCheck(local, pools); copy.driveClass = driveClass;
         copy.shares.addAll(shares);
         return copy;
     }

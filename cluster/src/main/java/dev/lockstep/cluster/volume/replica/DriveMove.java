@@ -179,8 +179,7 @@ final class DriveMove {
     private boolean hasTurn(ClusterView view, VolumeRecord volume) {
         Catalog catalog = view.catalog();
         return volume.hosts().stream().noneMatch(it -> ReplicaDrive.isMoving(catalog, it, volume))
-                && catalog.records(ReplicaDrive.PREFIX + host.name() + "/", ReplicaDrive.class).values().stream()
-                                .filter(ReplicaDrive::moving)
+                && catalog.volumes().values().stream().filter(it -> it.hosts().contains(host.name()) && isMoving(view, it))
                                 .count()
                         < catalog.settings().rebuildsPerHost();
     }

@@ -1,5 +1,8 @@
 package dev.lockstep.cluster.simulation.history;
 
+import dev.lockstep.cluster.catalog.VolumeSettings;
+import dev.lockstep.cluster.host.DriveCalls;
+import dev.lockstep.cluster.advice.Action;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.advice.Advice;
@@ -134,7 +137,9 @@ final class AdviceFollower {
             case START_HOST -> startHost(host);
             case ADD_HOST -> addHost();
             case REPAIR_LINKS -> site.topology().repairLinks();
-            case REPAIR_POOL, ADD_SPACE, REPAIR_REPLICA -> host.setDisk(Condition.WORKING);
+            case REPAIR_POOL, ADD_SPACE, REPAIR_REPLICA -> host.repairDrives();
+case ADD_DRIVE -> moves.drives().add(host, advice.volume() == null ? "" : VolumeSettings.of(ledger.catalog(), ledger.view().volume(volume)).driveClass());
+case REMOVE_DRIVE, KEEP_DRIVE -> operator.call(DriveCalls.REMOVE, new DriveCalls.Remove(host.name(), String.valueOf(advice.item()), advice.action() == Action.KEEP_DRIVE));
             case DELETE_ORPHAN -> Scratch.delete(Path.of(String.valueOf(advice.item())));
             case START_ETCD -> startEtcd();
             case MAINTAIN_ETCD -> site.etcd().setAlarm(false);

@@ -1,5 +1,6 @@
 package dev.lockstep.cluster.simulation.history;
 
+import dev.lockstep.cluster.catalog.DriveRecord;
 import dev.lockstep.cluster.ClusterCalls;
 import dev.lockstep.cluster.ClusterStatus;
 import dev.lockstep.cluster.catalog.HostRecord;
@@ -113,7 +114,7 @@ final class Faults {
     }
 
     /// The repair is arranged first, because the fault may end the calling thread.
-    private void during(Runnable fault, Runnable repair) {
+    void during(Runnable fault, Runnable repair) {
         if (!operator.oneIn(6)) {
             repairs.add(Simulator.current()
                     .after(Duration.ofMillis(operator.below(operator.oneIn(2) ? 10_000 : 60_000)), repair));
@@ -335,8 +336,7 @@ final class Faults {
         site.etcd().setAvailable(true);
         site.etcd().setAlarm(false);
         for (SimulatedHost host : site.hosts()) {
-            host.setDisk(Condition.WORKING);
-            start(host);
+            host.repairDrives(); start(host);
             repair(host.libvirt());
         }
         for (SimulatedHost host : site.hosts()) {
@@ -356,7 +356,7 @@ final class Faults {
     /// The status must name each host that responds, and whose service has had a read-only pool for some seconds.
     void checkStatus() throws IOException, InterruptedException {
         List<SimulatedHost> readOnly = operator.runningHosts().stream()
-                .filter(it -> it.disk() == Condition.READ_ONLY)
+                .filter(it -> it.disk() == Condition.READ_ONLY && DriveRecord.find(it.catalog(), it.name(), DriveRecord.FIRST).filter(drive -> !drive.removing()).isPresent())
                 .toList();
         List<BooleanSupplier> unchanged =
                 readOnly.stream().map(SimulatedHost::sameProcess).toList();

@@ -12,7 +12,7 @@ record Moves(
         GuestMoves guests,
         MediaMoves media,
         MountMoves mounts,
-        HostMoves hosts,
+        HostMoves hosts, DriveMoves drives,
         Faults faults) {
     static Moves of(Operator operator) {
         VolumeMoves volumes = new VolumeMoves(operator, operator.ledger());
@@ -26,7 +26,7 @@ record Moves(
                 guests,
                 new MediaMoves(operator, operator.ledger()),
                 new MountMoves(operator, volumes),
-                new HostMoves(operator, faults),
+                new HostMoves(operator, faults), new DriveMoves(operator, faults),
                 faults);
     }
 
@@ -41,7 +41,7 @@ record Moves(
                 mounts.all(),
                 new FenceMoves(operator, operator.ledger(), guests, faults).all(),
                 new CrashMoves(operator, this).all(),
-                hosts.all(),
+                hosts.all(), drives.all(),
                 faults.all());
     }
 

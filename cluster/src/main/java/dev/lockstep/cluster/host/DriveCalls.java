@@ -1,4 +1,4 @@
-package dev.lockstep.cluster;
+package dev.lockstep.cluster.host;
 
 import dev.lockstep.cluster.call.Call;
 import dev.lockstep.cluster.catalog.DriveRecord;
